@@ -14,6 +14,7 @@ pub mod kernel_filter;
 pub mod label;
 pub mod matcher;
 pub mod output;
+mod output_context;
 pub mod rule;
 #[cfg(test)]
 mod test_data;
@@ -23,5 +24,5 @@ pub use engine::{Engine, RuleCounter};
 pub use event::{Event, EventKind, KindSet};
 pub use example::FieldMap;
 pub use matcher::Matcher;
-pub use output::{OutputContext, TimeFormat};
+pub use output_context::{OutputContext, TimeFormat};
 pub use rule::{LoadOptions, LoadReport, Matching, Rule, RuleFile, RuleSet};

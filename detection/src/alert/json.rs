@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Alert, FieldValue, Priority};
 use crate::event::{Text, Timestamp};
-use crate::output::time;
+use crate::output_context::time;
 
 /// Limit for nested lists; deeper ones are converted to text. The deepest field of the catalogue is a list of strings.
 pub const LIST_DEPTH_MAX: usize = 8;

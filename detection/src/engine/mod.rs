@@ -1,21 +1,15 @@
 //! The engine: events in, alerts out.
 
-mod index;
-mod rules_by_event;
-mod unreachable_rules;
-
 use std::sync::Arc;
-
-use index::Place;
-use rules_by_event::{Entry, Group, RulesByEvent};
-pub(crate) use unreachable_rules::{Reachability, unreachable_rules};
 
 use crate::alert::{Alert, FieldValue};
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::event::{AuditEvent, Event, EventKind, Text};
 use crate::example::FieldMap;
 use crate::field::{AuditEventView, EventView, Fields};
-use crate::output::OutputContext;
+use crate::output_context::OutputContext;
+use crate::rule::index::Place;
+use crate::rule::rules_by_event::{Entry, Group, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
 /// Number of events after which tests are reordered for the first time. The limit then doubles up to

@@ -10,7 +10,7 @@ use super::*;
 use crate::alert::Alert;
 use crate::event::flags::{EXECVE_FLAGS, FILE_FLAGS, SOCKET_FAMILIES, ppm_open_flags};
 use crate::event::*;
-use crate::output::TimeFormat;
+use crate::output_context::TimeFormat;
 use crate::rule::{LoadOptions, Matching, RuleFile};
 use crate::test_data::directory;
 

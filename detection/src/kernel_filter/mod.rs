@@ -16,11 +16,7 @@ pub use ranges::Ranges;
 pub use terms::Term;
 pub(crate) use terms::Terms;
 
-use std::sync::Arc;
-
-use crate::condition::{Compiler, kernel_prefilter};
 use crate::event::{Event, EventKind};
-use crate::rule::RuleSet;
 
 /// The filter for one kind of event: one of its terms must be true.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +25,7 @@ pub struct KindFilter {
 }
 
 impl KindFilter {
-    fn new(terms: Terms) -> Self {
+    pub(crate) fn new(terms: Terms) -> Self {
         let terms = if terms.0.len() > terms::TERMS_MAX { Terms::all() } else { terms };
         Self { terms: terms.0 }
     }
@@ -57,7 +53,7 @@ impl KindFilter {
 
 /// The filters for all kinds of events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ValueFilters(Vec<KindFilter>);
+pub struct ValueFilters(pub(crate) Vec<KindFilter>);
 
 impl ValueFilters {
     /// Returns the filter for a kind of event.
@@ -68,23 +64,6 @@ impl ValueFilters {
     /// Returns whether a rule may match the event.
     pub fn passes(&self, event: &Event) -> bool {
         self.of(event.kind).passes(event)
-    }
-}
-
-impl RuleSet {
-    /// Returns filters that reject only events that no enabled rule can match with any name of the file.
-    pub fn value_filters(&self) -> ValueFilters {
-        let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
-        let of_kind = |kind| {
-            compiler.begin(Some(kind));
-            let rules = self.rules().iter().filter(|rule| rule.enabled && rule.kinds.contains(kind));
-            let terms = rules.fold(Terms::none(), |terms, rule| {
-                let condition = compiler.add(rule.root());
-                terms.or(kernel_prefilter(compiler.program(), kind, condition))
-            });
-            KindFilter::new(terms)
-        };
-        ValueFilters(EventKind::all().map(of_kind).collect())
     }
 }
 

@@ -17,7 +17,7 @@ use crate::event::{
     CaptureDetails, Container, Endpoint, FdKind, FileDescriptor, FlagTable, Parameter, ParameterValue, Parameters,
     Process, Role, Socket, Text, User, kinds,
 };
-use crate::rule::{LoadOptions, Matching, RuleFile};
+use crate::rule::{LoadOptions, Matching, RuleFile, RuleSet};
 
 /// Events per set of rules.
 const EVENTS: usize = 400;

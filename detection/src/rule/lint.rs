@@ -4,10 +4,10 @@ use super::build::Builder;
 use super::item::RuleItem;
 use super::report::{Code, Diagnostic, Location, snippet};
 use super::source::SourceText;
+use super::unreachable_rules::{Reachability, unreachable_rules};
 use super::{Matching, RuleFile, RuleSet};
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, contradiction, impossible_event_types, parse, requirements};
-use crate::engine::{Reachability, unreachable_rules};
 
 impl Builder {
     /// Checks the condition and the exceptions of a valid rule.

@@ -6,6 +6,7 @@ mod decode;
 mod define;
 mod describe;
 mod exception;
+pub(crate) mod index;
 mod item;
 mod lint;
 mod list;
@@ -14,7 +15,10 @@ mod options;
 mod report;
 mod requirement;
 mod resolve;
+pub(crate) mod rules_by_event;
 mod source;
+mod unreachable_rules;
+mod value_filters;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
 use crate::event::AuditEvent;
-use crate::output::{OutputContext, time};
+use crate::output_context::{OutputContext, time};
 
 pub(super) fn value<'a>(event: &'a AuditEvent, context: &OutputContext, field: &FieldRef) -> Option<Value<'a>> {
     Some(match (field.id, &field.argument) {

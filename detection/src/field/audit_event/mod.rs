@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use super::{Class, FieldId, FieldRef, Fields, Value};
 use crate::event::{AuditEvent, EventKind, EventSource, Timestamp};
-use crate::output::{OutputContext, time};
+use crate::output_context::{OutputContext, time};
 
 /// Falco's plugin for Kubernetes audit events.
 const PLUGIN: &str = "k8saudit";

@@ -3,7 +3,7 @@
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
 use super::{EventView, descriptor, errno, render};
 use crate::event::{EventKind, FdKind, Parameter, ParameterValue, SyscallInterface, Trust, kinds};
-use crate::output::time;
+use crate::output_context::time;
 
 /// Read access, in Falco's encoding of open flags.
 pub(crate) const READ: u64 = 1;

@@ -15,7 +15,7 @@ pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, 
 
 use super::{Argument, Class, FieldId, FieldRef, Fields, Value};
 use crate::event::{CaptureDetails, Event, EventKind, Process, Schema, Text, Timestamp};
-use crate::output::OutputContext;
+use crate::output_context::OutputContext;
 
 /// An event with one of the names of its file.
 #[derive(Debug, Clone, Copy)]

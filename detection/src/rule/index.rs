@@ -14,11 +14,11 @@ use crate::field::{FieldRef, Fields};
 const RULES_WITHIN_MIN: usize = 3;
 
 /// Index of a rule in its group.
-pub(super) type Place = u32;
+pub(crate) type Place = u32;
 
 /// The rules of a group by field values.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(crate) struct Index {
     /// Rules without a usable lookup, which are always evaluated.
     always: Vec<Place>,
     lookups: Vec<Lookup>,
@@ -68,7 +68,7 @@ type Postings<'a> = FxHashMap<&'a [u8], Vec<Place>>;
 
 impl Index {
     /// Builds the index for rules with their necessary tests, in order of definition.
-    pub(super) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
+    pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
         let indexed = worthwhile(program, necessary);
         let mut always = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
@@ -95,7 +95,7 @@ impl Index {
     }
 
     /// Finds the rules that can match, in order of definition.
-    pub(super) fn candidates<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
+    pub(crate) fn candidates<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
         found.clear();
         found.extend_from_slice(&self.always);
         self.lookups.iter().for_each(|lookup| lookup.find(fields, found));

@@ -1,11 +1,8 @@
-//! Outputs: renders format strings to text and field values.
+//! Host name, time zone and time formats of outputs.
 
-mod format;
 pub(crate) mod time;
 
 use crate::event::{Text, Timestamp};
-
-pub use format::{Format, FormatError, RenderedOutput};
 
 /// Data in outputs that is not part of events.
 #[derive(Debug, Clone)]

@@ -12,8 +12,8 @@ use crate::rule::{Rule, RuleSet};
 
 /// The enabled rules of a rule set, prepared for every kind of event.
 #[derive(Debug, Clone)]
-pub(super) struct RulesByEvent {
-    pub(super) program: Program,
+pub(crate) struct RulesByEvent {
+    pub(crate) program: Program,
     groups: Arc<Groups>,
 }
 
@@ -29,24 +29,24 @@ struct Groups {
 
 /// The rules for event kinds that no rule distinguishes.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(crate) struct Group {
     /// In order of definition.
-    pub(super) entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     index: Index,
 }
 
 /// A rule with its condition for the event kinds of a group.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// Index in the rule set.
-    pub(super) rule: usize,
-    pub(super) condition: Link,
-    pub(super) reads_name: bool,
+    pub(crate) rule: usize,
+    pub(crate) condition: Link,
+    pub(crate) reads_name: bool,
 }
 
 impl RulesByEvent {
     /// Prepares the rules for evaluation (`batches`) or for the comparison of their conditions.
-    pub(super) fn new(rules: &RuleSet, batches: bool) -> Self {
+    pub(crate) fn new(rules: &RuleSet, batches: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
@@ -67,13 +67,13 @@ impl RulesByEvent {
     }
 
     /// Returns the rules for a kind of event.
-    pub(super) fn group(&self, kind: Option<EventKind>) -> &Group {
+    pub(crate) fn group(&self, kind: Option<EventKind>) -> &Group {
         let groups = &*self.groups;
         kind.map_or(&groups.any, |kind| &groups.all[groups.group_of[kind.index()]])
     }
 
     /// Returns all groups.
-    pub(super) fn groups(&self) -> &[Group] {
+    pub(crate) fn groups(&self) -> &[Group] {
         &self.groups.all
     }
 }
@@ -98,7 +98,7 @@ impl Group {
     }
 
     /// Returns the rules that can match an event, in order of definition. `found` is a reused buffer.
-    pub(super) fn candidates<'a, F: Fields>(
+    pub(crate) fn candidates<'a, F: Fields>(
         &'a self,
         fields: &F,
         found: &'a mut Vec<Place>,
