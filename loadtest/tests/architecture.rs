@@ -232,12 +232,6 @@ fn crates_depend_only_on_those_below_them() {
     assert!(errors.is_empty(), "\n{errors}each crate uses only crates below it: see DEPENDENCIES");
 }
 
-/// Crates whose modules still import each other.
-const CIRCULAR: &[(&str, &str)] = &[
-    ("detection", "rules, conditions, fields and outputs refer to each other"),
-    ("aggregator/triage", "the state is one value, and each module implements its part of the decisions"),
-];
-
 #[test]
 fn modules_do_not_import_each_other_in_a_circle() {
     let mut errors = String::new();
@@ -247,7 +241,7 @@ fn modules_do_not_import_each_other_in_a_circle() {
     assert!(members.len() > 10, "found only the crates {members:?}");
     for name in members {
         let source = root().join(name).join("src");
-        if !source.exists() || CIRCULAR.iter().any(|(exception, _)| *exception == name) {
+        if !source.exists() {
             continue;
         }
         if let Some(circle) = find_circle(&imports(&source)) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 
-use super::{Effect, Item, Policy, State, StoredAlert, UnixMillis};
+use super::{Policy, StoredAlert, UnixMillis};
 
 /// Limit for listed agents: the same as for spools, at about 600 bytes each. Further agents are counted, not listed.
 const AGENTS_MAX: usize = 100_000;
@@ -239,19 +239,6 @@ impl Agents {
                 alert
             }
             (AgentChange::Stopped | AgentChange::Missed { .. }, Some(_) | None) => None,
-        }
-    }
-}
-
-impl State {
-    pub(super) fn update_agents(&mut self, agent_updates: AgentUpdates, effects: &mut Vec<Effect>) {
-        self.advance_time(agent_updates.at, effects);
-        for update in agent_updates.updates {
-            if let Some(alert) = self.agents.apply(update) {
-                // The previous alert of this kind belongs to an earlier outage: this one is no duplicate of it.
-                self.reset_notified(alert.fingerprint);
-                self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
-            }
         }
     }
 }

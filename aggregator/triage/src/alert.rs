@@ -10,7 +10,7 @@ use tiercel_detection::event::Text;
 use tiercel_detection::{Alert, Fingerprint, Priority};
 use tiercel_proto::{AlertId, ConvertError, v1};
 
-use super::{Inhibition, UnixMillis};
+use super::UnixMillis;
 
 /// Priority as a serialisable number, equal to the syslog severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -143,6 +143,27 @@ pub(super) struct PendingFinding {
     /// Earlier alerts of the finding that this receiver was not notified about.
     pub(super) suppressed: u64,
     pub(super) alert: StoredAlert,
+}
+
+/// The result of one inhibition rule for an alert. The leader computes it, as it does for routes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inhibition {
+    /// Hash of the rule and the values of its `equal` labels.
+    pub key: u128,
+    /// How long the alert inhibits targets, if it is a source.
+    pub source_for_ms: Option<u64>,
+    /// Whether the alert is suppressed while a source is active.
+    pub is_target: bool,
+}
+
+/// A finding without its alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OtherFinding {
+    pub(super) spread_key: u128,
+    pub(super) rule: Text,
+    pub(super) severity: Severity,
+    pub(super) hostname: Text,
+    pub(super) resource: Text,
 }
 
 impl PendingFinding {

@@ -8,8 +8,8 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
 use super::{
-    AgentUpdates, ArchivedBatch, Author, LinkKey, MembershipChange, MembershipError, NotificationId, StoredAlert,
-    UnixMillis, UserAction, UserActionError,
+    AgentUpdates, ArchivedBatch, Author, Effect, LinkKey, MembershipChange, MembershipError, NotificationId, Policy,
+    StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
 /// A command in the Raft log. Changes that a person, a program or a member requested have an [`Author`]; the leader proposes
@@ -126,19 +126,6 @@ pub struct Admission {
     pub policy: Policy,
     /// The batches.
     pub batches: Vec<Batch>,
-}
-
-/// Limits that decide which alerts trigger a notification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Policy {
-    /// Deduplication window: later alerts of a finding are counted as duplicates for this long after the first one.
-    pub dedup_window_ms: u64,
-    /// Notifications per minute and rule in the long run.
-    pub rule_rate_per_minute: u32,
-    /// Notifications of a rule that may be sent in a burst.
-    pub rule_burst: u32,
-    /// How long rate-limited alerts are collected before their summary is sent.
-    pub summary_interval_ms: u64,
 }
 
 /// Consecutive items from one source.
@@ -327,4 +314,13 @@ pub enum BatchReply {
     Conflict,
     /// The limit for spools is reached. Nothing was stored.
     Full,
+}
+
+/// The result of applying a command.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Applied {
+    /// Reply to the proposer.
+    pub reply: Reply,
+    /// Actions for this node.
+    pub effects: Vec<Effect>,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 
-use super::{FailureReason, State};
+use super::FailureReason;
 
 /// Limit for drop reasons with a counter of their own. Agents send the reasons, so their number must be bounded.
 const DROP_REASONS_MAX: usize = 32;
@@ -162,30 +162,6 @@ impl Counters {
     /// Failed notifications, for any reason.
     pub fn failed_total(&self) -> u64 {
         self.failed.values().sum()
-    }
-}
-
-impl State {
-    /// Sum of the differences between counters that must be equal: every accepted alert has one outcome, every pair of
-    /// alert and receiver is accounted for, every notification is pending or has a final state, and every silenced alert
-    /// is counted by its silence. Always 0.
-    pub fn imbalance(&self) -> u64 {
-        let sums = self.counters();
-        let open: u64 = self.open_summaries().map(|summary| summary.summary.alerts).sum();
-        let pending = self.outbox_len() as u64;
-        let suppressed = sums.silenced + sums.acknowledged + sums.inhibited + sums.muted;
-        let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
-        [
-            (sums.accepted, sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed),
-            (sums.routed, alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum),
-            (sums.routed_grouped, sums.routed_gathered + sums.routed_cancelled + self.groups.gathered()),
-            (sums.routed_rate_limited + sums.routed_overflowed, sums.routed_summarised + open),
-            (sums.notifications + sums.resent, sums.delivered + sums.failed_total() + sums.cancelled + pending),
-            (sums.silenced, self.silences.alerts()),
-        ]
-        .into_iter()
-        .map(|(left, right)| left.abs_diff(right))
-        .sum()
     }
 }
 

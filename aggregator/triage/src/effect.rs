@@ -7,16 +7,7 @@ use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{Reply, StoredAlert, UnixMillis};
-
-/// The result of applying a command.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Applied {
-    /// Reply to the proposer.
-    pub reply: Reply,
-    /// Actions for this node.
-    pub effects: Vec<Effect>,
-}
+use super::{StoredAlert, UnixMillis};
 
 /// An action for this node. The state does not depend on whether it is carried out.
 #[derive(Debug, Clone, PartialEq)]

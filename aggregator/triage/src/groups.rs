@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 
+use super::alert::OtherFinding;
 use super::expiring::Expiring;
 use super::silences::Silences;
 use super::tracked_findings::TrackedFindings;
@@ -79,16 +80,6 @@ pub(super) struct GroupContent {
     /// Findings that are only counted.
     pub(super) omitted: u64,
     omitted_kinds: Kinds,
-}
-
-/// A finding without its alert.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OtherFinding {
-    pub(super) spread_key: u128,
-    pub(super) rule: Text,
-    pub(super) severity: Severity,
-    pub(super) hostname: Text,
-    pub(super) resource: Text,
 }
 
 /// Kinds of the findings that are only counted, so that silences can cover them.

@@ -4,22 +4,11 @@ use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
 use super::expiring::Expiring;
-use super::{StoredAlert, UnixMillis};
+use super::{Inhibition, StoredAlert, UnixMillis};
 
 /// Limit for source alerts. Beyond it the one that expires first is evicted, and its targets trigger notifications
 /// again.
 const SOURCES_MAX: usize = 10_000;
-
-/// The result of one inhibition rule for an alert. The leader computes it, as it does for routes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inhibition {
-    /// Hash of the rule and the values of its `equal` labels.
-    pub key: u128,
-    /// How long the alert inhibits targets, if it is a source.
-    pub source_for_ms: Option<u64>,
-    /// Whether the alert is suppressed while a source is active.
-    pub is_target: bool,
-}
 
 impl Inhibition {
     /// Alerts that match both sides do not inhibit each other, as in Alertmanager: one of them must trigger a

@@ -15,13 +15,11 @@ mod command;
 mod config;
 mod counters;
 mod dead_letters;
-mod decide;
-mod delivery;
-mod delivery_log;
 mod effect;
+mod error;
 mod expiring;
-mod explain;
 mod findings;
+mod format;
 mod groups;
 mod inhibition;
 mod membership;
@@ -29,15 +27,13 @@ mod notes;
 mod notification;
 mod outbox;
 mod persistent_map;
+mod policy;
 mod producers;
 mod rate_limit_summaries;
 mod rate_limits;
 mod receiver_sets;
-mod render;
-mod restore;
 mod route;
 mod rule_sets;
-mod sent_messages;
 mod silences;
 mod spreads;
 mod state;
@@ -55,34 +51,37 @@ pub use agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates, HeartbeatReport,
 };
 use alert::PendingFinding;
-pub use alert::{DecodeAlertError, Grouping, Sender, SenderKind, Severity, StoredAlert, Target, decode_alert};
+pub use alert::{
+    DecodeAlertError, Grouping, Inhibition, Sender, SenderKind, Severity, StoredAlert, Target, decode_alert,
+};
 pub use archives::{ArchiveAlert, ArchiveCursor, ArchiveProgress, ArchivedBatch, Archives};
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use command::{
-    Admission, AttemptResult, Batch, BatchReply, Command, Completion, FailureReason, Item, Origin, Owner, Policy, Reply,
+    Admission, Applied, AttemptResult, Batch, BatchReply, Command, Completion, FailureReason, Item, Origin, Owner,
+    Reply,
 };
 pub use config::{ConfigVersion, ConfigVersions, NewConfig};
 pub use counters::Counters;
-pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
-pub use delivery_log::{Attempt, Deliveries, LoggedNotification};
-pub use effect::{AlertOutcome, Applied, Effect, Record};
-pub use explain::Explanation;
-pub use inhibition::Inhibition;
+pub use effect::{AlertOutcome, Effect, Record};
+pub use error::UserActionError;
 pub use membership::{JoiningMember, Membership, MembershipChange, MembershipError};
 pub use notes::{Note, NoteSubject};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, LinkKey, Notification, NotificationEvent,
     NotificationId, RateLimitSummary,
 };
-pub use restore::{NewCluster, PendingPolicy, PendingPolicyError};
+pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use rule_sets::{RuleSet, RuleSets};
 pub use silences::{Matchers, Silence, SilenceState};
-pub use state::{DIRECT_SPOOL, State, direct_id, is_reserved, member_spool};
+pub use state::{
+    Attempt, Backlog, DIRECT_SPOOL, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
+    NotificationInfo, NotificationState, OpenClaim, State, direct_id, is_reserved, member_spool,
+};
 pub use time::UnixMillis;
 pub use time_interval::{Period, TimeInterval};
 pub use tracked_findings::{
     Acknowledgement, Classification, Decision, FindingStatus, NewStatus, Resolution, TrackedFinding,
 };
-pub use user_action::{UserAction, UserActionError};
+pub use user_action::UserAction;
 pub use views::View;

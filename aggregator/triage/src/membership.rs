@@ -1,4 +1,4 @@
-//! Who is a member, who may become one, and who never will again.
+//! Current members, join tokens, and the IDs of removed members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,33 +6,33 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 use uuid::Uuid;
 
-use super::codec::FORMAT;
+use super::format::FORMAT;
 use super::{Change, PendingPolicy, UnixMillis};
 
-/// Most invitations that are open at a time; a cluster has a handful of members.
+/// Limit for unused join tokens; a cluster has only a few members.
 const JOINING_MAX: usize = 32;
 
-/// How long an invitation holds. Long enough to set a machine up, short enough that a forgotten token is worth nothing.
+/// Lifetime of a join token: enough to set up a machine.
 const JOIN_TOKEN_VALID_MS: u64 = 24 * 3_600_000;
 
-/// How many ids of former members are remembered; beyond that the lowest are forgotten.
+/// Limit for IDs of removed members. Beyond it the lowest one is evicted.
 const DEPARTED_MAX: usize = 1_000;
 
-/// The members as the state knows them, beside the list that the consensus library keeps.
+/// The members in the replicated state. openraft has a list of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// The highest id that anybody ever had or was promised.
+    /// The highest ID that was ever assigned.
     last_node: u64,
     members: BTreeSet<u64>,
     departed: BTreeSet<u64>,
     joining: BTreeMap<u64, JoiningMember>,
-    /// Clusters of which this one is the continuation. What is left of them must not go on beside it.
+    /// Clusters from which this one was restored or recovered. Their remaining members must stop.
     ancestors: Vec<Uuid>,
     /// The format of stored and sent data; 0 before the cluster has an ID.
     format: u32,
 }
 
-/// A place that is kept for a node.
+/// A node that has a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningMember {
     /// The name that its certificate must have.
@@ -43,16 +43,16 @@ pub struct JoiningMember {
     pub ingest: Text,
     /// SHA-256 of the token.
     pub token: [u8; 32],
-    /// The disk of the node that used the token. Only that one may use it again, to ask what it was answered.
+    /// The disk of the node that used the token. Only this node may repeat the request.
     pub disk: Option<Uuid>,
-    /// When it was made.
+    /// When the token was created.
     pub at: UnixMillis,
 }
 
 /// A change of the members. All of them are in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// Keeps a place for a node under a new id.
+    /// Creates a join token for a new node ID.
     Add {
         /// The name that its certificate must have.
         name: Text,
@@ -63,9 +63,9 @@ pub enum MembershipChange {
         /// SHA-256 of the token.
         token: [u8; 32],
     },
-    /// Uses a token up.
+    /// Uses a join token.
     Join {
-        /// The id.
+        /// ID of the node.
         node: u64,
         /// SHA-256 of the token.
         token: [u8; 32],
@@ -74,9 +74,9 @@ pub enum MembershipChange {
         /// The disk of the node.
         disk: Uuid,
     },
-    /// Takes an invitation back.
+    /// Revokes a join token.
     CancelJoin {
-        /// The id.
+        /// ID of the node.
         node: u64,
     },
     /// Decides about notifications that are held since the cluster was restored.
@@ -91,14 +91,16 @@ pub enum MembershipChange {
     },
 }
 
-/// Why a change of the roster was refused.
+/// Why a change of the members was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MembershipError {
-    /// Too many places are kept.
-    #[error("{JOINING_MAX} invitations are open; withdraw one, or wait until one expires")]
+    /// The limit for join tokens is reached.
+    #[error(
+        "{JOINING_MAX} join tokens are unused; revoke one with `tiercelctl cluster remove`, or wait until one expires"
+    )]
     TooMany,
-    /// No such invitation, or no longer.
-    #[error("there is no such invitation; it may have expired after a day, or was withdrawn: make a new one")]
+    /// The join token does not exist.
+    #[error("the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`")]
     Unknown,
     /// The token does not fit.
     #[error("the token is wrong")]
@@ -112,17 +114,17 @@ pub enum MembershipError {
 }
 
 impl Membership {
-    /// Places that are kept and not taken, by id.
+    /// Nodes that have a join token and have not joined yet, by ID.
     pub fn joining(&self) -> impl Iterator<Item = (u64, &JoiningMember)> {
         self.joining.iter().map(|(node, joining_member)| (*node, joining_member))
     }
 
-    /// The place that is kept for a node.
+    /// Returns the node with this ID, if it has a join token.
     pub fn joining_member(&self, node: u64) -> Option<&JoiningMember> {
         self.joining.get(&node)
     }
 
-    /// Whether that id was a member and is none any more. Ids are never given twice, so it never will be.
+    /// Whether the node was removed. IDs are never reused.
     pub fn has_left(&self, node: u64) -> bool {
         self.departed.contains(&node)
     }
@@ -146,7 +148,7 @@ impl Membership {
         self.format = format;
     }
 
-    /// Takes note of who is a member now.
+    /// Sets the current members.
     pub(super) fn set_members(&mut self, members: BTreeSet<u64>) {
         self.departed.extend(self.members.difference(&members));
         while self.departed.len() > DEPARTED_MAX {
@@ -157,7 +159,7 @@ impl Membership {
         self.members = members;
     }
 
-    /// Begins a new line: this state goes on as another cluster, with that member alone.
+    /// Continues as another cluster, with this node as its only member.
     pub(super) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member: u64) {
         self.ancestors.extend(ancestor);
         self.set_members([member].into());
@@ -248,7 +250,7 @@ mod tests {
         membership.set_members([1, 2, 3].into());
         assert_eq!(add(&mut membership, 0), 4);
         membership.apply(UnixMillis(0), MembershipChange::CancelJoin { node: 4 }).unwrap();
-        assert_eq!(add(&mut membership, 0), 5, "a withdrawn id is used up");
+        assert_eq!(add(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
         membership.set_members([1, 2, 3].into());
         assert!(membership.has_left(5) && !membership.has_left(3));
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn invitations_are_bounded() {
+    fn join_tokens_are_limited() {
         let mut membership = Membership::default();
         for _ in 0..JOINING_MAX {
             add(&mut membership, 0);

@@ -6,9 +6,8 @@ use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 use tiercel_detection::event::Text;
 
-use super::delivery_log::summarises;
 use super::groups::{GroupContent, labels_text};
-use super::restore::HELD;
+use super::notification::summarises;
 use super::{NotificationId, Owner, PendingFinding, RateLimitSummary, Severity, UnixMillis};
 
 /// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of
@@ -19,6 +18,9 @@ pub(super) const BYTES_PER_RECEIVER_MAX: usize = 64 << 20;
 
 /// Limit for undelivered rate-limit summaries of a receiver. Beyond it, further rules share one summary.
 pub(super) const SUMMARIES_PER_RECEIVER_MAX: usize = 1_000;
+
+/// Due time of held notifications: never, until an operator decides.
+pub(super) const HELD: UnixMillis = UnixMillis(u64::MAX);
 
 /// Undelivered notifications and their indexes.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -6,13 +6,12 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 
+use super::notification::OTHER_RULES;
 use super::rate_limits::RateLimited;
 use super::{HostAlerts, PendingFinding, RateLimitSummary, Sender, Severity, StoredAlert, UnixMillis};
 
 /// Limit for open summaries. Agents send the rule names, so their number must be bounded.
 const SUMMARIES_MAX: usize = 16_384;
-/// Rule name for all summaries beyond the limit.
-pub(super) const OTHER_RULES: &str = "other rules";
 
 /// Limit for hosts in a summary, at about 100 bytes each. Half of them are kept for the first host of each sender, because
 /// senders can invent host names.

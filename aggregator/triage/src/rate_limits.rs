@@ -11,7 +11,7 @@ use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 
 use super::expiring::Expiring;
-use super::rate_limit_summaries::OTHER_RULES;
+use super::notification::OTHER_RULES;
 use super::route::key;
 use super::{Policy, StoredAlert, UnixMillis};
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 use tiercel_proto::RULES_BYTES_MAX;
 
-use super::{State, UserActionError};
+use super::{Agents, UserActionError};
 
 /// Limit for stored rule sets. A fleet has a few, and twice as many while they are updated.
 const RULE_SETS_MAX: usize = 16;
@@ -28,25 +28,18 @@ impl RuleSets {
     pub fn get(&self, sha256: &str) -> Option<&RuleSet> {
         self.0.iter().find(|known| *known.sha256 == *sha256)
     }
-}
-
-impl State {
-    /// The rules of the agents.
-    pub fn rule_sets(&self) -> &RuleSets {
-        &self.rule_sets
-    }
 
     /// Stores the rules of an agent. If the limit is reached, the oldest ones that no agent uses are evicted.
-    pub(super) fn store_rules(&mut self, rule_set: RuleSet) -> Result<(), UserActionError> {
-        if self.rule_sets.get(&rule_set.sha256).is_some() {
+    pub(super) fn store(&mut self, rule_set: RuleSet, agents: &Agents) -> Result<(), UserActionError> {
+        if self.get(&rule_set.sha256).is_some() {
             return Ok(());
         }
         if rule_set.description.len() > RULES_BYTES_MAX {
             return Err(UserActionError::TooMany);
         }
-        let sets = &mut self.rule_sets.0;
+        let sets = &mut self.0;
         if sets.len() >= RULE_SETS_MAX {
-            let is_used = |set: &RuleSet| self.agents.iter().any(|(_, agent)| agent.report.rules_sha256 == set.sha256);
+            let is_used = |set: &RuleSet| agents.iter().any(|(_, agent)| agent.report.rules_sha256 == set.sha256);
             let unused = sets.iter().position(|set| !is_used(set)).ok_or(UserActionError::TooMany)?;
             sets.remove(unused);
         }
@@ -59,7 +52,7 @@ impl State {
 mod tests {
     use super::*;
     use crate::tests::{ada, command};
-    use crate::{Command, Reply, UnixMillis, UserAction};
+    use crate::{Command, Reply, State, UnixMillis, UserAction};
 
     #[test]
     fn unused_rule_sets_are_evicted_first() {

@@ -8,8 +8,8 @@ use tiercel_detection::event::Text;
 use tiercel_detection::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
-use super::groups::OtherFinding;
-use super::rate_limit_summaries::OTHER_RULES;
+use super::alert::OtherFinding;
+use super::notification::OTHER_RULES;
 use super::tracked_findings::TrackedFindings;
 use super::{RateLimitSummary, Severity, StoredAlert, TrackedFinding, UnixMillis, UserActionError};
 

@@ -24,10 +24,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use super::format::FORMAT;
 use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
-
-/// The newest format that this release reads and writes.
-pub const FORMAT: u32 = 1;
 
 /// This release, as files name it.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -10,9 +10,9 @@ use tiercel_proto::mtls::ClientRole;
 use uuid::Uuid;
 
 use super::*;
-use crate::delivery_log::Subject;
 use crate::outbox::{DeliveryState, PendingContent};
 use crate::rate_limits::Pool;
+use crate::state::delivery_log::Subject;
 use crate::tests::{ada, command};
 use crate::*;
 

@@ -3,11 +3,11 @@
 use tiercel_detection::event::Text;
 use tiercel_proto::{AlertId, Sequence};
 
-use super::findings::Occurrence;
-use super::groups::{GroupContent, GroupResult};
-use super::outbox::PendingContent;
-use super::rate_limit_summaries::OTHER_RULES;
-use super::{
+use crate::findings::Occurrence;
+use crate::groups::{GroupContent, GroupResult};
+use crate::notification::OTHER_RULES;
+use crate::outbox::PendingContent;
+use crate::{
     AlertOutcome, Effect, PendingFinding, Policy, RateLimitSummary, Record, State, StoredAlert, UnixMillis, direct_id,
 };
 

@@ -1,5 +1,19 @@
 //! The replicated state: accepted alerts, findings, pending notifications, and everything that decides about them.
 
+mod decide;
+mod delivery;
+pub(crate) mod delivery_log;
+mod explain;
+mod render;
+mod restore;
+mod sent_messages;
+mod user_actions;
+
+pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
+pub use delivery_log::{Attempt, Deliveries, LoggedNotification};
+pub use explain::Explanation;
+pub use restore::NewCluster;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -8,30 +22,29 @@ use tiercel_detection::event::Text;
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
-use super::accounts::Accounts;
-use super::agent_tokens::AgentTokens;
-use super::agents::Agents;
-use super::audit::{AuditEntry, AuditLog, Author, Change};
-use super::dead_letters::DeadLetters;
-use super::delivery::LastError;
-use super::delivery_log::DeliveryLog;
-use super::findings::Findings;
-use super::groups::Groups;
-use super::inhibition::InhibitionSources;
-use super::membership::Membership;
-use super::notes::Notes;
-use super::outbox::Outbox;
-use super::producers::{BatchError, Producers};
-use super::rate_limit_summaries::{OpenSummary, RateLimitSummaries};
-use super::rate_limits::RateLimits;
-use super::sent_messages::SentMessages;
-use super::silences::Silences;
-use super::spreads::Spreads;
-use super::tracked_findings::TrackedFindings;
-use super::views::Views;
-use super::{
-    Admission, AgentToken, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters, Effect,
-    FindingStatus, Item, LinkKey, Note, Origin, Policy, Reply, RuleSets, Silence, SilenceState, StoredAlert,
+use self::delivery_log::DeliveryLog;
+use self::sent_messages::SentMessages;
+use crate::accounts::Accounts;
+use crate::agent_tokens::AgentTokens;
+use crate::agents::Agents;
+use crate::audit::{AuditEntry, AuditLog, Author, Change};
+use crate::dead_letters::DeadLetters;
+use crate::findings::Findings;
+use crate::groups::Groups;
+use crate::inhibition::InhibitionSources;
+use crate::membership::Membership;
+use crate::notes::Notes;
+use crate::outbox::Outbox;
+use crate::producers::{BatchError, Producers};
+use crate::rate_limit_summaries::{OpenSummary, RateLimitSummaries};
+use crate::rate_limits::RateLimits;
+use crate::silences::Silences;
+use crate::spreads::Spreads;
+use crate::tracked_findings::TrackedFindings;
+use crate::views::Views;
+use crate::{
+    Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters,
+    Effect, FindingStatus, Item, LinkKey, Note, Origin, Policy, Reply, RuleSets, Silence, SilenceState, StoredAlert,
     TrackedFinding, UnixMillis, User, View,
 };
 
@@ -74,9 +87,9 @@ pub struct State {
     pub(super) inhibition_sources: InhibitionSources,
     pub(super) groups: Groups,
     pub(super) spreads: Spreads,
-    pub(super) sent_messages: SentMessages,
+    sent_messages: SentMessages,
     pub(super) dead_letters: DeadLetters,
-    pub(super) delivery_log: DeliveryLog,
+    delivery_log: DeliveryLog,
     pub(super) last_errors: BTreeMap<Text, LastError>,
     pub(super) agents: Agents,
     pub(super) archives: Archives,
@@ -293,7 +306,34 @@ impl State {
         &self.config
     }
 
-    pub(super) fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
+    /// The rules of the agents.
+    pub fn rule_sets(&self) -> &RuleSets {
+        &self.rule_sets
+    }
+
+    /// Sum of the differences between counters that must be equal: every accepted alert has one outcome, every pair of
+    /// alert and receiver is accounted for, every notification is pending or has a final state, and every silenced alert
+    /// is counted by its silence. Always 0.
+    pub fn imbalance(&self) -> u64 {
+        let sums = self.counters();
+        let open: u64 = self.open_summaries().map(|summary| summary.summary.alerts).sum();
+        let pending = self.outbox_len() as u64;
+        let suppressed = sums.silenced + sums.acknowledged + sums.inhibited + sums.muted;
+        let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
+        [
+            (sums.accepted, sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed),
+            (sums.routed, alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum),
+            (sums.routed_grouped, sums.routed_gathered + sums.routed_cancelled + self.groups.gathered()),
+            (sums.routed_rate_limited + sums.routed_overflowed, sums.routed_summarised + open),
+            (sums.notifications + sums.resent, sums.delivered + sums.failed_total() + sums.cancelled + pending),
+            (sums.silenced, self.silences.alerts()),
+        ]
+        .into_iter()
+        .map(|(left, right)| left.abs_diff(right))
+        .sum()
+    }
+
+    fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
         self.rate_limit_summaries.iter().map(|(_, open_summary)| open_summary)
     }
 
@@ -320,6 +360,17 @@ impl State {
             }
             self.agents.expire(self.now);
             self.counters.producers_expired += self.producers.expire(self.now);
+        }
+    }
+
+    fn update_agents(&mut self, agent_updates: AgentUpdates, effects: &mut Vec<Effect>) {
+        self.advance_time(agent_updates.at, effects);
+        for update in agent_updates.updates {
+            if let Some(alert) = self.agents.apply(update) {
+                // The previous alert of this kind belongs to an earlier outage: this one is no duplicate of it.
+                self.reset_notified(alert.fingerprint);
+                self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
+            }
         }
     }
 

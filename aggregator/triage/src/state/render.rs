@@ -2,10 +2,10 @@
 
 use std::fmt::{self, Write as _};
 
-use super::outbox::{DeliveryState, PendingContent};
-use super::producers::Counted;
-use super::state::State;
-use super::{Decision, PendingFinding};
+use crate::outbox::{DeliveryState, PendingContent};
+use crate::producers::Counted;
+use crate::state::State;
+use crate::{Decision, PendingFinding};
 
 impl State {
     /// Renders the whole state in a fixed order.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 
-use super::outbox::{PendingContent, Row};
-use super::persistent_map::PersistentMap;
-use super::rate_limit_summaries::OTHER_RULES;
-use super::{NotificationId, State, UnixMillis};
+use crate::notification::summarises;
+use crate::outbox::{PendingContent, Row};
+use crate::persistent_map::PersistentMap;
+use crate::{NotificationId, State, UnixMillis};
 
 /// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough for weeks of a normal
 /// cluster, in which people read each notification.
@@ -65,7 +65,7 @@ pub struct Deliveries {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     Findings(Vec<u128>),
     /// A rate-limit summary.
     Rule(Text),
@@ -94,11 +94,6 @@ impl LoggedNotification {
                 Subject::Rule(summarised) => summarises(summarised, rule),
             }
     }
-}
-
-/// Whether a rate-limit summary with this rule counts alerts of the other one.
-pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
-    summarised == rule || summarised == OTHER_RULES
 }
 
 impl DeliveryLog {

@@ -1,58 +1,13 @@
 //! Continues a state as another cluster: after a restore from a backup, or a recovery from one surviving member.
 
-use std::str::FromStr;
-
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::agent_tokens::AgentTokens;
-use super::outbox::{DeliveryState, RowUpdate};
-use super::{
-    Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId, State, UnixMillis,
+use crate::agent_tokens::AgentTokens;
+use crate::outbox::{DeliveryState, HELD, RowUpdate};
+use crate::{
+    Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId, PendingPolicy, State,
+    UnixMillis,
 };
-
-/// Due time of held notifications: never, until an operator decides.
-pub(super) const HELD: UnixMillis = UnixMillis(u64::MAX);
-
-/// What to do with notifications that were pending in a backup. Most of them have been delivered since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PendingPolicy {
-    /// Keep them until an operator decides.
-    Hold,
-    /// Send them, marked as possible duplicates.
-    Send,
-    /// Discard them.
-    Discard,
-}
-
-/// The text names no policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected hold, send or discard")]
-pub struct PendingPolicyError;
-
-impl PendingPolicy {
-    /// Name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Hold => "hold",
-            Self::Send => "send",
-            Self::Discard => "discard",
-        }
-    }
-}
-
-impl FromStr for PendingPolicy {
-    type Err = PendingPolicyError;
-
-    fn from_str(text: &str) -> Result<Self, PendingPolicyError> {
-        match text {
-            "hold" => Ok(Self::Hold),
-            "send" => Ok(Self::Send),
-            "discard" => Ok(Self::Discard),
-            _ => Err(PendingPolicyError),
-        }
-    }
-}
 
 /// Parameters of the new cluster.
 #[derive(Debug, Clone)]

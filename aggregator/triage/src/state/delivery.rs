@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 use uuid::Uuid;
 
-use super::dead_letters::DeadLetter;
-use super::groups::GroupContent;
-use super::outbox::{DeliveryState, PendingContent, Row, RowUpdate};
-use super::restore::HELD;
-use super::{
+use crate::dead_letters::DeadLetter;
+use crate::groups::GroupContent;
+use crate::outbox::{DeliveryState, HELD, PendingContent, Row, RowUpdate};
+use crate::{
     AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding, FindingGroup, FindingSpread,
     Notification, NotificationId, Owner, PendingFinding, State, StoredAlert, UnixMillis, UserActionError,
 };

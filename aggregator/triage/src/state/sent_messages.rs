@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 
-use super::outbox::{DeliveryState, PendingContent, Row};
-use super::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
+use crate::outbox::{DeliveryState, PendingContent, Row};
+use crate::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
 
 /// Limit for messages: enough for weeks of a team that reads each of them. Beyond it the oldest one is evicted, and is not
 /// updated any more.

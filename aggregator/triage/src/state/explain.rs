@@ -8,7 +8,7 @@ use uuid::Uuid;
 use tiercel_detection::event::Text;
 use tiercel_proto::{AlertId, Sequence};
 
-use super::{AlertOutcome, Effect, Policy, SilenceState, State, StoredAlert, TrackedFinding, UnixMillis, direct_id};
+use crate::{AlertOutcome, Effect, Policy, SilenceState, State, StoredAlert, TrackedFinding, UnixMillis, direct_id};
 
 /// What would happen to an alert.
 #[derive(Debug, Clone, PartialEq, Eq)]

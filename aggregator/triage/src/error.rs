@@ -1,0 +1,29 @@
+//! Reasons for which an action of a user is rejected.
+
+use serde::{Deserialize, Serialize};
+
+/// Why an action was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum UserActionError {
+    /// The object does not exist.
+    #[error("not found: no object with this name or ID")]
+    Unknown,
+    /// The silence has already expired.
+    #[error("already expired")]
+    Over,
+    /// The end time is not after the start time.
+    #[error("the end time must be after the start time and in the future")]
+    EndsTooEarly,
+    /// The silence has expired, or its matchers would change.
+    #[error("the matchers of a silence and an expired silence cannot be changed; create a new silence")]
+    Unchangeable,
+    /// The limit for objects of this kind is reached.
+    #[error("limit reached; remove or expire some first")]
+    TooMany,
+    /// Another object has this name.
+    #[error("this name is already in use")]
+    Exists,
+    /// The user was disabled or changed his password while he logged in.
+    #[error("the user has changed meanwhile")]
+    Outdated,
+}

@@ -1,0 +1,58 @@
+//! Settings that commands contain, so that all members decide alike.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// Limits that decide which alerts trigger a notification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    /// Deduplication window: later alerts of a finding are counted as duplicates for this long after the first one.
+    pub dedup_window_ms: u64,
+    /// Notifications per minute and rule in the long run.
+    pub rule_rate_per_minute: u32,
+    /// Notifications of a rule that may be sent in a burst.
+    pub rule_burst: u32,
+    /// How long rate-limited alerts are collected before their summary is sent.
+    pub summary_interval_ms: u64,
+}
+
+/// What to do with notifications that were pending in a backup. Most of them have been delivered since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PendingPolicy {
+    /// Keep them until an operator decides.
+    Hold,
+    /// Send them, marked as possible duplicates.
+    Send,
+    /// Discard them.
+    Discard,
+}
+
+/// The text names no policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected hold, send or discard")]
+pub struct PendingPolicyError;
+
+impl PendingPolicy {
+    /// Name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Hold => "hold",
+            Self::Send => "send",
+            Self::Discard => "discard",
+        }
+    }
+}
+
+impl FromStr for PendingPolicy {
+    type Err = PendingPolicyError;
+
+    fn from_str(text: &str) -> Result<Self, PendingPolicyError> {
+        match text {
+            "hold" => Ok(Self::Hold),
+            "send" => Ok(Self::Send),
+            "discard" => Ok(Self::Discard),
+            _ => Err(PendingPolicyError),
+        }
+    }
+}
