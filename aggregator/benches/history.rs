@@ -16,7 +16,7 @@ use tiercel_detection::condition::SearchCondition;
 use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, FieldValue, Priority};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
-use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, Severity, StoredAlert, UnixMillis};
+use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, StoredAlert, UnixMillis};
 
 /// Number of alerts unless given as argument.
 const ALERTS: u64 = 1_000_000;
@@ -147,7 +147,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         received_at: UnixMillis(received_at),
         alert: StoredAlert {
             rule: alert.rule.clone(),
-            severity: Severity(priority),
+            priority,
             hostname: alert.hostname.clone(),
             sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
             resource: alert.hostname.clone(),

@@ -16,8 +16,7 @@ use tiercel_detection::{Alert, Priority};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 use tiercel_triage::{
-    Admission, Batch, Command, Item, Origin, Policy, Sender, SenderKind, Severity, State, StoredAlert, Target,
-    UnixMillis,
+    Admission, Batch, Command, Item, Origin, Policy, Sender, SenderKind, State, StoredAlert, Target, UnixMillis,
 };
 
 /// Number of findings: the limit of the replicated state.
@@ -117,7 +116,7 @@ fn alert(number: u64) -> StoredAlert {
     };
     StoredAlert {
         rule: alert.rule.clone(),
-        severity: Severity(alert.priority),
+        priority: alert.priority,
         hostname: alert.hostname.clone(),
         sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
         resource: alert.hostname.clone(),

@@ -21,8 +21,7 @@ use tiercel_raft::{
 };
 use tiercel_triage::{
     Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item, LastError, Origin, Policy,
-    Record, Reply, Route, Sender, SenderKind, Severity, State, StoredAlert, Target, UnixMillis, UserAction,
-    UserActionError,
+    Record, Reply, Route, Sender, SenderKind, State, StoredAlert, Target, UnixMillis, UserAction, UserActionError,
 };
 
 /// Time of the fake cluster: half a minute after the first alerts of the history.
@@ -244,7 +243,7 @@ pub(crate) fn records(count: u64) -> Vec<Record> {
             received_at: UnixMillis(1_795_430_000_000 + number),
             alert: StoredAlert {
                 rule: alert.rule.clone(),
-                severity: Severity(alert.priority),
+                priority: alert.priority,
                 hostname: alert.hostname.clone(),
                 sender: agent("web-1"),
                 resource: alert.hostname.clone(),

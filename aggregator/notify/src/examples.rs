@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use tiercel_triage::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification, NotificationEvent, NotificationId,
-    RateLimitSummary, Sender, SenderKind, Severity, UnixMillis,
+    RateLimitSummary, Sender, SenderKind, UnixMillis,
 };
 
 const ALERT: &str = r#"{"hostname":"web-1","output":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","output_fields":{"container.id":"host","fd.name":"/etc/shadow","k8s.ns.name":null,"user.loginuid":1000},"priority":"Warning","rule":"Read sensitive file","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
@@ -63,12 +63,12 @@ pub(super) fn group() -> Notification {
     notification(Content::Group(FindingGroup {
         key: 0xbeef,
         labels: vec![("hostname".into(), "web-1".into())],
-        severity: Severity(Priority::Warning),
+        priority: Priority::Warning,
         since: UnixMillis(1_795_430_033_500),
         until: UnixMillis(1_795_430_033_900),
         spreads: vec![FindingSpread {
             rule: "Read sensitive file".into(),
-            severity: Severity(Priority::Warning),
+            priority: Priority::Warning,
             resources: [("web-1".into(), 1), ("web-2".into(), 1)].into(),
             example: Some(found(1)),
         }],
@@ -79,7 +79,7 @@ pub(super) fn group() -> Notification {
 pub(super) fn summary() -> Notification {
     notification(Content::RateLimitSummary(RateLimitSummary {
         rule: "Read sensitive file".into(),
-        severity: Severity(Priority::Warning),
+        priority: Priority::Warning,
         since: UnixMillis(1_795_430_000_000),
         until: UnixMillis(1_795_430_030_250),
         alerts: 1234,

@@ -173,7 +173,7 @@ pub(super) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
     rest::Finding {
         fingerprint: fingerprint_text(*fingerprint),
         rule: finding.rule.to_string(),
-        priority: finding.severity.0.name().to_owned(),
+        priority: finding.priority.name().to_owned(),
         resource: finding.resource.to_string(),
         hostnames: texts(&finding.hostnames),
         first_seen: rfc3339(finding.first_at),
@@ -223,7 +223,7 @@ fn select(
 
 pub(super) fn sort_by(findings: &mut [Entry], order: Order) {
     match order {
-        Order::Priority => findings.sort_by_cached_key(|(key, it, _)| (it.severity, Reverse(it.last_at), *key)),
+        Order::Priority => findings.sort_by_cached_key(|(key, it, _)| (it.priority, Reverse(it.last_at), *key)),
         Order::LastSeen => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.last_at), *key)),
         Order::FirstSeen => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.first_at), *key)),
         Order::Alerts => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.alerts), *key)),

@@ -156,7 +156,7 @@ impl<'a> Row<'a> {
             alert_id: record.id,
             fingerprint: record.alert.fingerprint,
             seen: record.seen,
-            priority: record.alert.severity.0.number(),
+            priority: record.alert.priority.number(),
             rule: &record.alert.rule,
             hostname: &record.alert.hostname,
             source,

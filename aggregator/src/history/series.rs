@@ -85,7 +85,7 @@ impl AlertLabels {
         };
         Ok(Self {
             rule: alert.rule.clone(),
-            priority: alert.severity.0.number(),
+            priority: alert.priority.number(),
             hostname: alert.hostname.clone(),
             k8s_ns_name: value("k8s.ns.name"),
             k8s_pod_name: value("k8s.pod.name"),
@@ -231,7 +231,6 @@ mod tests {
     use tiercel_detection::{Alert, FieldValue};
 
     use super::*;
-    use tiercel_triage::Severity;
 
     fn labels(rule: &str, pod: &str) -> AlertLabels {
         let alert = Alert {
@@ -251,7 +250,7 @@ mod tests {
         };
         let alert = StoredAlert {
             rule: alert.rule.clone(),
-            severity: Severity(alert.priority),
+            priority: alert.priority,
             hostname: alert.hostname.clone(),
             sender: tiercel_triage::Sender::cluster(),
             resource: "".into(),

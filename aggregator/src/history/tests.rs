@@ -20,7 +20,7 @@ use super::store::{ArchivePage, Store, lock};
 use super::tables::read_block;
 use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Position, Query, Retention};
 use crate::testing;
-use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, Severity, StoredAlert, UnixMillis};
+use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, StoredAlert, UnixMillis};
 
 /// Removes all alerts.
 const NOTHING: Retention = Retention { age_max: Duration::ZERO, bytes_max: 0 };
@@ -56,7 +56,7 @@ pub(super) fn record(
     };
     let alert = StoredAlert {
         rule: alert.rule.clone(),
-        severity: Severity(priority),
+        priority,
         hostname: alert.hostname.clone(),
         sender: testing::agent(&alert.hostname),
         resource: alert.hostname.clone(),

@@ -179,7 +179,7 @@ fn is_urgent(batch: &Batch) -> bool {
     match &batch.origin {
         Origin::Spool { lane, .. } => *lane == Lane::Critical,
         Origin::Direct => batch.items.iter().any(|item| match item {
-            Item::Alert(alert) => Lane::of(alert.severity.0) == Lane::Critical,
+            Item::Alert(alert) => Lane::of(alert.priority) == Lane::Critical,
             Item::Skip { .. } | Item::Invalid { .. } => false,
         }),
     }
@@ -192,7 +192,7 @@ mod tests {
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 
     use super::*;
-    use tiercel_triage::{Inhibition, Sender, SenderKind, Severity, StoredAlert};
+    use tiercel_triage::{Inhibition, Sender, SenderKind, StoredAlert};
 
     fn batch(lane: Lane, items: u64) -> Vec<Batch> {
         let origin = Origin::Spool {
@@ -288,7 +288,7 @@ mod tests {
         };
         let alert = StoredAlert {
             rule: "r".repeat(1024).into(),
-            severity: Severity(tiercel_detection::Priority::Warning),
+            priority: tiercel_detection::Priority::Warning,
             hostname: "h".repeat(1024).into(),
             sender: Sender { kind: SenderKind::Agent, name: "h".repeat(1024).into() },
             resource: "h".repeat(1024).into(),

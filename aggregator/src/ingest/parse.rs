@@ -14,7 +14,7 @@ use tiercel_proto::v1;
 
 use crate::shared_config::{CurrentConfig, SharedConfig};
 use tiercel_raft::wall_clock;
-use tiercel_triage::{Batch, Item, Origin, Sender, SenderKind, Severity, StoredAlert, Targets, is_reserved};
+use tiercel_triage::{Batch, Item, Origin, Sender, SenderKind, StoredAlert, Targets, is_reserved};
 
 /// Limit for the reason of an invalid item, which may quote data of the agent.
 const REASON_BYTES_MAX: usize = 256;
@@ -133,7 +133,7 @@ impl Parser {
             targets: receivers.into(),
             muted_by,
             inhibitions,
-            severity: Severity(alert.priority),
+            priority: alert.priority,
             rule: alert.rule,
             hostname: alert.hostname,
             body: body.into(),

@@ -110,7 +110,7 @@ impl NoQuorumNotifier {
 
 /// The same on every member, so that receivers that detect duplicates by ID process a finding once.
 fn key(cluster_id: Uuid, alert: &StoredAlert, receiver: &str) -> Uuid {
-    let priority = [alert.severity.0.number()];
+    let priority = [alert.priority.number()];
     Uuid::new_v5(&cluster_id, &[&alert.fingerprint.to_be_bytes(), &priority[..], receiver.as_bytes()].concat())
 }
 

@@ -11,7 +11,7 @@ use tiercel_detection::event::Text;
 use tiercel_proto::{AlertId, Sequence};
 
 use crate::shared_config::NoQuorum;
-use tiercel_triage::{Batch, Item, Origin, Severity, StoredAlert, direct_id};
+use tiercel_triage::{Batch, Item, Origin, StoredAlert, direct_id};
 
 /// Rate limit for notifications. Alerts beyond it trigger notifications when there is a quorum again.
 const PER_MINUTE_MAX: u32 = 10;
@@ -37,7 +37,7 @@ pub(super) struct NoQuorumState {
     /// Deliveries by finding, priority and receiver: each receiver is notified once about a finding, however long the
     /// outage lasts, and again if its priority changes. The rate limit bounds the size: a day without a quorum adds at
     /// most 14,400 entries.
-    notifications: BTreeMap<(u128, Severity, Text), NotificationState>,
+    notifications: BTreeMap<(u128, Priority, Text), NotificationState>,
     token_bucket: TokenBucket,
     /// Delivered notifications since the start.
     delivered: u64,
@@ -97,9 +97,9 @@ impl NoQuorumState {
         }
         self.over_since = None;
         let mut notifications = Vec::new();
-        for (alert_id, alert) in batches.flat_map(alerts).filter(|(_, alert)| alert.severity.0 <= Priority::Critical) {
+        for (alert_id, alert) in batches.flat_map(alerts).filter(|(_, alert)| alert.priority <= Priority::Critical) {
             for target in alert.targets.iter().filter(|target| config.receivers.contains(&target.receiver)) {
-                let key = (alert.fingerprint, alert.severity, target.receiver.clone());
+                let key = (alert.fingerprint, alert.priority, target.receiver.clone());
                 let is_due = match self.notifications.get(&key) {
                     None => true,
                     Some(NotificationState::Sending | NotificationState::Delivered) => false,
@@ -121,7 +121,7 @@ impl NoQuorumState {
     /// Records the result of a notification.
     pub(super) fn done(&mut self, alert: &StoredAlert, receiver: &Text, has_arrived: bool, now: Instant) {
         let state = if has_arrived { NotificationState::Delivered } else { NotificationState::Failed { at: now } };
-        self.notifications.insert((alert.fingerprint, alert.severity, receiver.clone()), state);
+        self.notifications.insert((alert.fingerprint, alert.priority, receiver.clone()), state);
         if has_arrived {
             self.delivered += 1;
             let unreported = self.unreported.get_or_insert(Summary { since: now, until: now, messages: 0 });
@@ -143,7 +143,7 @@ impl NoQuorumState {
         for item in batches.iter_mut().flat_map(|batch| &mut batch.items) {
             let Item::Alert(alert) = item else { continue };
             let already_notified = |receiver: &Text| {
-                let key = (alert.fingerprint, alert.severity, receiver.clone());
+                let key = (alert.fingerprint, alert.priority, receiver.clone());
                 self.notifications.get(&key) == Some(&NotificationState::Delivered)
             };
             if alert.targets.iter().any(|target| already_notified(&target.receiver)) {
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(state.choose(&config, [&batch("chat", 0..1)].into_iter(), AFTER, now), []);
         let mut harmless = batch("pager", 0..1);
         let Item::Alert(alert) = &mut harmless.items[0] else { unreachable!() };
-        alert.severity.0 = Priority::Error;
+        alert.priority = Priority::Error;
         assert_eq!(state.choose(&config, [&harmless].into_iter(), AFTER, now), []);
     }
 

@@ -191,7 +191,7 @@ impl Subject {
                 spread.rule == self.rule
                     && spread.resources.contains_key(&*self.resource)
                     && spread.example.as_ref().is_none_or(|example| has_command(&example.alert))
-                    && spread.severity.0 <= priority
+                    && spread.priority <= priority
             }),
             Content::RateLimitSummary(_) => false,
         }
@@ -227,6 +227,6 @@ impl AcceptedAlert<'_> {
         (*summary.rule == *self.alert.rule || *summary.rule == *OTHER_RULES)
             && (summary.since..=summary.until).contains(&self.record.received_at)
             && summary.hosts.keys().any(|(_, hostname)| *hostname == self.alert.hostname)
-            && summary.severity.0 <= priority
+            && summary.priority <= priority
     }
 }

@@ -12,25 +12,6 @@ use tiercel_proto::{AlertId, ConvertError, v1};
 
 use super::UnixMillis;
 
-/// Priority as a serialisable number, equal to the syslog severity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "u8", into = "u8")]
-pub struct Severity(pub Priority);
-
-impl TryFrom<u8> for Severity {
-    type Error = String;
-
-    fn try_from(number: u8) -> Result<Self, String> {
-        Priority::from_number(number).map(Self).ok_or_else(|| format!("priority {number} is not 0 to 7"))
-    }
-}
-
-impl From<Severity> for u8 {
-    fn from(severity: Severity) -> Self {
-        severity.0.number()
-    }
-}
-
 /// Who delivered an alert to the cluster, as the cluster itself knows it. The alert can claim anything.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender {
@@ -78,7 +59,7 @@ pub struct StoredAlert {
     /// Name of the rule.
     pub rule: Text,
     /// Priority of the rule.
-    pub severity: Severity,
+    pub priority: Priority,
     /// Name of the node where the event happened.
     pub hostname: Text,
     /// Who sent it.
@@ -161,7 +142,7 @@ pub struct Inhibition {
 pub(super) struct OtherFinding {
     pub(super) spread_key: u128,
     pub(super) rule: Text,
-    pub(super) severity: Severity,
+    pub(super) priority: Priority,
     pub(super) hostname: Text,
     pub(super) resource: Text,
 }
@@ -171,7 +152,7 @@ impl PendingFinding {
     /// as suppressed.
     pub(super) fn renew(&mut self, later: Self) {
         let suppressed = self.suppressed + 1 + later.suppressed;
-        if later.alert.severity <= self.alert.severity {
+        if later.alert.priority <= self.alert.priority {
             *self = later;
         }
         self.suppressed = suppressed;

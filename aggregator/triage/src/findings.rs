@@ -2,12 +2,13 @@
 //! only counted.
 
 use serde::{Deserialize, Serialize};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 
 use super::persistent_map::PersistentMap;
 use super::receiver_sets::{ReceiverSet, ReceiverSets};
-use super::{Severity, StoredAlert, Target, UnixMillis};
+use super::{StoredAlert, Target, UnixMillis};
 
 /// Limit for findings in memory, at about 150 bytes each: enough for 3,000 new findings per second over five minutes.
 /// Beyond it the finding whose window ends first is evicted.
@@ -37,7 +38,7 @@ pub(super) struct Window {
     /// Receivers that were notified, or will be.
     notified: ReceiverSet,
     /// Priority of the latest notification. An alert with a higher one is news for all receivers.
-    severity: Severity,
+    priority: Priority,
     /// Alerts after the first one.
     pub(super) duplicates: u64,
     /// End of the window: the next alert after it triggers a notification.
@@ -73,11 +74,11 @@ impl Findings {
                 if !new_receivers.is_empty() {
                     window.notified = self.receiver_sets.with(window.notified, &new_receivers);
                 }
-                if alert.severity < window.severity {
+                if alert.priority < window.priority {
                     new_receivers = targets.to_vec();
                 }
                 if !new_receivers.is_empty() {
-                    window.severity = alert.severity;
+                    window.priority = alert.priority;
                 }
                 (Occurrence::Duplicate { of: window.first_alert, seen: window.duplicates + 1, new_receivers }, 0)
             }
@@ -87,9 +88,9 @@ impl Findings {
                 let notified = self.receiver_sets.of(targets);
                 let ends_at = now.plus_ms(window_ms);
                 let kept_until = ends_at.plus_ms(window_ms);
-                let severity = alert.severity;
+                let priority = alert.priority;
                 let (first_alert, duplicates) = (id, 0);
-                let window = Window { first_alert, notified, severity, duplicates, ends_at, kept_until };
+                let window = Window { first_alert, notified, priority, duplicates, ends_at, kept_until };
                 self.by_fingerprint.insert(fingerprint, window);
                 self.by_end.insert((kept_until, fingerprint), ());
                 (Occurrence::First { suppressed }, evicted)

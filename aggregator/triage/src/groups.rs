@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 
@@ -15,7 +16,7 @@ use super::alert::OtherFinding;
 use super::expiring::Expiring;
 use super::silences::Silences;
 use super::tracked_findings::TrackedFindings;
-use super::{Grouping, PendingFinding, RateLimitSummary, Severity, StoredAlert, UnixMillis};
+use super::{Grouping, PendingFinding, RateLimitSummary, StoredAlert, UnixMillis};
 
 /// Limit for groups. Findings of further groups are sent in notifications of their own.
 const GROUPS_MAX: usize = 4_096;
@@ -60,7 +61,7 @@ pub(super) struct Group {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Notified {
     in_alert: AlertId,
-    severity: Severity,
+    priority: Priority,
     /// Alerts since then.
     suppressed: u64,
 }
@@ -70,7 +71,7 @@ struct Notified {
 pub(super) struct GroupContent {
     pub(super) key: u128,
     pub(super) labels: Vec<(Text, Text)>,
-    pub(super) severity: Severity,
+    pub(super) priority: Priority,
     pub(super) since: UnixMillis,
     pub(super) until: UnixMillis,
     /// Findings of different things, up to a limit.
@@ -85,8 +86,8 @@ pub(super) struct GroupContent {
 /// Kinds of the findings that are only counted, so that silences can cover them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Kinds {
-    /// Rule, host name and severity.
-    known: BTreeSet<(Text, Text, Severity)>,
+    /// Rule, host name and priority.
+    known: BTreeSet<(Text, Text, Priority)>,
     /// Whether there were more kinds than the limit.
     are_more: bool,
 }
@@ -125,13 +126,13 @@ impl Groups {
         // The timers of the route may have changed.
         group.grouping = grouping.clone();
         let fingerprint = finding.alert.fingerprint;
-        let severity = finding.alert.severity;
-        if let Some(notified) = group.notified.get_mut(fingerprint, now).filter(|known| severity >= known.severity) {
+        let priority = finding.alert.priority;
+        if let Some(notified) = group.notified.get_mut(fingerprint, now).filter(|known| priority >= known.priority) {
             notified.suppressed += 1 + finding.suppressed;
             return GroupResult::Known { in_alert: notified.in_alert };
         }
         finding.suppressed += group.notified.remove(fingerprint).map_or(0, |notified| notified.suppressed);
-        let notified = Notified { in_alert: finding.alert_id, severity, suppressed: 0 };
+        let notified = Notified { in_alert: finding.alert_id, priority, suppressed: 0 };
         group.notified.insert(fingerprint, now.plus_ms(grouping.repeat_interval_ms), notified, NOTIFIED_PER_GROUP_MAX);
         let has_room = self.gathered_bytes < GATHERED_BYTES_MAX;
         let content = group.gathered.get_or_insert_with(|| GroupContent::begin(&group.grouping, &finding));
@@ -278,7 +279,7 @@ impl GroupContent {
         Self {
             key: grouping.key,
             labels: grouping.labels.clone(),
-            severity: first.alert.severity,
+            priority: first.alert.priority,
             since: first.received_at,
             until: first.received_at,
             findings: Vec::new(),
@@ -290,14 +291,14 @@ impl GroupContent {
 
     /// Adds a finding, or renews it. Returns whether it is new.
     fn add(&mut self, finding: PendingFinding, has_room: bool) -> bool {
-        let StoredAlert { fingerprint, spread_key, severity, .. } = finding.alert;
-        self.severity = self.severity.min(severity);
+        let StoredAlert { fingerprint, spread_key, priority, .. } = finding.alert;
+        self.priority = self.priority.min(priority);
         self.until = self.until.max(finding.received_at);
         if let Some(known) = self.findings.iter_mut().find(|known| known.alert.fingerprint == fingerprint) {
             known.renew(finding);
             return false;
         }
-        if self.others.get(&fingerprint).is_some_and(|known| known.severity < severity) {
+        if self.others.get(&fingerprint).is_some_and(|known| known.priority < priority) {
             return false;
         }
         let is_new = self.others.remove(&fingerprint).is_none();
@@ -305,14 +306,14 @@ impl GroupContent {
         let has_slot = self.findings.is_empty() || (has_room && self.findings.len() < FINDINGS_PER_MESSAGE_MAX);
         let other = match self.findings.iter_mut().find(|known| known.alert.spread_key == spread_key) {
             // The alert with the highest priority is shown.
-            Some(known) if severity < known.alert.severity => std::mem::replace(known, finding),
+            Some(known) if priority < known.alert.priority => std::mem::replace(known, finding),
             Some(_) => finding,
             None if has_slot => {
                 self.findings.push(finding);
                 return is_new;
             }
-            None => match self.findings.iter_mut().max_by_key(|known| known.alert.severity) {
-                Some(least) if has_room && severity < least.alert.severity => std::mem::replace(least, finding),
+            None => match self.findings.iter_mut().max_by_key(|known| known.alert.priority) {
+                Some(least) if has_room && priority < least.alert.priority => std::mem::replace(least, finding),
                 Some(_) | None => finding,
             },
         };
@@ -335,7 +336,7 @@ impl GroupContent {
             self.others.insert(fingerprint, other);
         } else {
             self.omitted += 1;
-            self.omitted_kinds.add((other.rule, other.hostname, other.severity));
+            self.omitted_kinds.add((other.rule, other.hostname, other.priority));
         }
     }
 
@@ -349,15 +350,15 @@ impl GroupContent {
         }
         for (fingerprint, other) in later.others {
             let shown = self.findings.iter().find(|known| known.alert.fingerprint == fingerprint);
-            let known = shown.map(|shown| shown.alert.severity);
-            let known = known.or_else(|| self.others.get(&fingerprint).map(|known| known.severity));
-            if known.is_none_or(|severity| other.severity < severity) {
+            let known = shown.map(|shown| shown.alert.priority);
+            let known = known.or_else(|| self.others.get(&fingerprint).map(|known| known.priority));
+            if known.is_none_or(|priority| other.priority < priority) {
                 self.findings.retain(|known| known.alert.fingerprint != fingerprint);
                 self.others.remove(&fingerprint);
                 self.add_other(fingerprint, other, true);
             }
         }
-        self.severity = self.severity.min(later.severity);
+        self.priority = self.priority.min(later.priority);
         self.until = self.until.max(later.until);
     }
 
@@ -371,7 +372,7 @@ impl GroupContent {
         let Kinds { known: kinds, are_more } = &self.omitted_kinds;
         let is_empty = self.findings.is_empty() && self.others.is_empty();
         let mut kinds = kinds.iter();
-        if is_empty && !are_more && kinds.all(|(rule, host, severity)| silences.covers_kind(rule, host, *severity, now))
+        if is_empty && !are_more && kinds.all(|(rule, host, priority)| silences.covers_kind(rule, host, *priority, now))
         {
             self.omitted = 0;
         }
@@ -415,7 +416,7 @@ impl GroupContent {
     /// Converts the content to a rate-limit summary, for a receiver with too many pending notifications.
     pub(super) fn into_summary(self, other_rules: &str) -> RateLimitSummary {
         let rule = self.rule().cloned().unwrap_or_else(|| other_rules.into());
-        let mut summary = RateLimitSummary::begin(&rule, self.severity, self.since);
+        let mut summary = RateLimitSummary::begin(&rule, self.priority, self.since);
         for finding in &self.findings {
             summary.add(&finding.alert, finding.alert_id, self.until, false);
         }
@@ -432,13 +433,13 @@ impl OtherFinding {
 
 impl From<StoredAlert> for OtherFinding {
     fn from(alert: StoredAlert) -> Self {
-        let StoredAlert { spread_key, rule, severity, hostname, resource, .. } = alert;
-        Self { spread_key, rule, severity, hostname, resource }
+        let StoredAlert { spread_key, rule, priority, hostname, resource, .. } = alert;
+        Self { spread_key, rule, priority, hostname, resource }
     }
 }
 
 impl Kinds {
-    fn add(&mut self, kind: (Text, Text, Severity)) {
+    fn add(&mut self, kind: (Text, Text, Priority)) {
         if self.known.len() < KINDS_PER_MESSAGE_MAX {
             self.known.insert(kind);
         } else {

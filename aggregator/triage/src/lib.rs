@@ -51,9 +51,7 @@ pub use agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates, HeartbeatReport,
 };
 use alert::PendingFinding;
-pub use alert::{
-    DecodeAlertError, Grouping, Inhibition, Sender, SenderKind, Severity, StoredAlert, Target, decode_alert,
-};
+pub use alert::{DecodeAlertError, Grouping, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert};
 pub use archives::{ArchiveAlert, ArchiveCursor, ArchiveProgress, ArchivedBatch, Archives};
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use command::{

@@ -10,7 +10,7 @@ use tiercel_detection::{Alert, Fingerprint, Priority};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{DecodeAlertError, Sender, Severity, StoredAlert, UnixMillis};
+use super::{DecodeAlertError, Sender, StoredAlert, UnixMillis};
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -151,8 +151,8 @@ impl Content {
     pub fn priority(&self) -> Priority {
         match self {
             Self::Finding(finding) => finding.alert.priority,
-            Self::RateLimitSummary(summary) => summary.severity.0,
-            Self::Group(group) => group.severity.0,
+            Self::RateLimitSummary(summary) => summary.priority,
+            Self::Group(group) => group.priority,
         }
     }
 
@@ -174,7 +174,7 @@ pub struct FindingGroup {
     /// Labels shared by the findings, from `group_by` of the route.
     pub labels: Vec<(Text, Text)>,
     /// The most severe priority.
-    pub severity: Severity,
+    pub priority: Priority,
     /// Time of the first alert.
     pub since: UnixMillis,
     /// Time of the last alert.
@@ -191,7 +191,7 @@ pub struct FindingSpread {
     /// The rule.
     pub rule: Text,
     /// The most severe priority.
-    pub severity: Severity,
+    pub priority: Priority,
     /// Number of findings by resource.
     pub resources: BTreeMap<Text, u64>,
     /// One of the findings; `None` beyond a limit.
@@ -255,7 +255,7 @@ pub struct RateLimitSummary {
     /// The rule.
     pub rule: Text,
     /// The most severe priority.
-    pub severity: Severity,
+    pub priority: Priority,
     /// Time of the first alert.
     pub since: UnixMillis,
     /// Time of the last alert.

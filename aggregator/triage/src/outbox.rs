@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 
 use super::groups::{GroupContent, labels_text};
 use super::notification::summarises;
-use super::{NotificationId, Owner, PendingFinding, RateLimitSummary, Severity, UnixMillis};
+use super::{NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
 
 /// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of
 /// downtime.
@@ -28,8 +29,8 @@ pub(super) const HELD: UnixMillis = UnixMillis(u64::MAX);
 pub(super) struct Outbox {
     rows: BTreeMap<NotificationId, Row>,
     last_id: NotificationId,
-    /// Pending rows by receiver, severity and due time, the most severe first.
-    pending: BTreeSet<(Text, Severity, UnixMillis, NotificationId)>,
+    /// Pending rows by receiver, priority and due time, the most severe first.
+    pending: BTreeSet<(Text, Priority, UnixMillis, NotificationId)>,
     /// Pending rows by receiver and topic: later alerts of a topic are merged into its newest row. Like all indexes it
     /// must follow from the rows alone, otherwise replicas that were restored from a snapshot would decide differently.
     mergeable: BTreeSet<(Text, Topic, NotificationId)>,
@@ -95,11 +96,11 @@ pub(super) enum DeliveryState {
 }
 
 impl PendingContent {
-    pub(super) fn severity(&self) -> Severity {
+    pub(super) fn priority(&self) -> Priority {
         match self {
-            Self::Finding(finding) | Self::Update(finding) => finding.alert.severity,
-            Self::RateLimitSummary(summary) => summary.severity,
-            Self::Group(group) => group.severity,
+            Self::Finding(finding) | Self::Update(finding) => finding.alert.priority,
+            Self::RateLimitSummary(summary) => summary.priority,
+            Self::Group(group) => group.priority,
         }
     }
 
@@ -229,9 +230,9 @@ impl Outbox {
 
     /// Pending rows of the receiver that are due, the most severe first.
     pub(super) fn due<'a>(&'a self, receiver: &'a Text, now: UnixMillis) -> impl Iterator<Item = NotificationId> + 'a {
-        let due = tiercel_detection::Priority::ALL.into_iter().map(Severity).flat_map(move |severity| {
-            let from = (receiver.clone(), severity, UnixMillis(0), NotificationId(0));
-            let to = (receiver.clone(), severity, now, NotificationId(u64::MAX));
+        let due = Priority::ALL.into_iter().flat_map(move |priority| {
+            let from = (receiver.clone(), priority, UnixMillis(0), NotificationId(0));
+            let to = (receiver.clone(), priority, now, NotificationId(u64::MAX));
             self.pending.range(from..=to).map(|(_, _, _, id)| *id)
         });
         due.filter(|id| self.rows.get(id).is_some_and(|row| !self.must_wait(row)))
@@ -240,7 +241,7 @@ impl Outbox {
     /// Whether the receiver is being sent another notification about the same topic. Only a higher priority does not wait.
     pub(super) fn must_wait(&self, row: &Row) -> bool {
         let sending = newest(&self.claimed_topics, &row.receiver, row.content.topic()).and_then(|id| self.get(id));
-        sending.is_some_and(|sending| row.content.severity() >= sending.content.severity())
+        sending.is_some_and(|sending| row.content.priority() >= sending.content.priority())
     }
 
     /// Rows with an attempt in progress.
@@ -267,7 +268,7 @@ impl Outbox {
         load.summaries += row.content.summaries();
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
-                self.pending.insert((row.receiver.clone(), row.content.severity(), due, id));
+                self.pending.insert((row.receiver.clone(), row.content.priority(), due, id));
                 // A notification that may have been delivered keeps its content, because receivers detect duplicates by
                 // ID. Held notifications wait for an operator, and new alerts must not wait with them.
                 if !row.result_unknown && due != HELD {
@@ -286,7 +287,7 @@ impl Outbox {
         let row = self.rows.remove(&id)?;
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
-                self.pending.remove(&(row.receiver.clone(), row.content.severity(), due, id));
+                self.pending.remove(&(row.receiver.clone(), row.content.priority(), due, id));
                 self.mergeable.remove(&(row.receiver.clone(), row.content.topic(), id));
             }
             DeliveryState::Claimed { .. } => {

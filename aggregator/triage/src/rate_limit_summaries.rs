@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 
 use super::notification::OTHER_RULES;
 use super::rate_limits::RateLimited;
-use super::{HostAlerts, PendingFinding, RateLimitSummary, Sender, Severity, StoredAlert, UnixMillis};
+use super::{HostAlerts, PendingFinding, RateLimitSummary, Sender, StoredAlert, UnixMillis};
 
 /// Limit for open summaries. Agents send the rule names, so their number must be bounded.
 const SUMMARIES_MAX: usize = 16_384;
@@ -53,7 +54,7 @@ impl RateLimitSummaries {
         let open_summary = self.open.entry(key).or_insert_with_key(|(rule, receiver)| {
             let ends_at = now.plus_ms(interval_ms);
             by_end.insert((ends_at, rule.clone(), receiver.clone()));
-            OpenSummary { summary: RateLimitSummary::begin(rule, alert.severity, now), ends_at }
+            OpenSummary { summary: RateLimitSummary::begin(rule, alert.priority, now), ends_at }
         });
         let is_notified = limited.is_some_and(|limited| limited.is_notified);
         open_summary.summary.add(alert, finding.alert_id, now, is_notified);
@@ -82,10 +83,10 @@ impl RateLimitSummaries {
 }
 
 impl RateLimitSummary {
-    pub(super) fn begin(rule: &Text, severity: Severity, now: UnixMillis) -> Self {
+    pub(super) fn begin(rule: &Text, priority: Priority, now: UnixMillis) -> Self {
         Self {
             rule: rule.clone(),
-            severity,
+            priority,
             since: now,
             until: now,
             alerts: 0,
@@ -96,7 +97,7 @@ impl RateLimitSummary {
     }
 
     pub(super) fn add(&mut self, alert: &StoredAlert, id: AlertId, now: UnixMillis, is_notified: bool) {
-        self.severity = self.severity.min(alert.severity);
+        self.priority = self.priority.min(alert.priority);
         self.until = now;
         self.alerts += 1;
         self.count_host((alert.originator(), alert.hostname.clone()), HostAlerts { alerts: 1, is_notified });
@@ -113,7 +114,7 @@ impl RateLimitSummary {
 
     /// Merges a later summary of the same rule.
     pub(super) fn merge(&mut self, later: Self) {
-        self.severity = self.severity.min(later.severity);
+        self.priority = self.priority.min(later.priority);
         self.until = later.until;
         self.alerts += later.alerts;
         self.alerts_of_other_hosts += later.alerts_of_other_hosts;

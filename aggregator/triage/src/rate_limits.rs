@@ -70,7 +70,7 @@ impl RateLimits {
         let rule = key([&*alert.rule, kind]);
         let sender = key([&*alert.rule, kind, name]);
         let resource = key([&*alert.rule, kind, name, &*alert.resource]);
-        let is_critical = alert.severity.0 <= Priority::Critical;
+        let is_critical = alert.priority <= Priority::Critical;
 
         let all_rules = ((key(["", kind, name]), Pool::Limit), token / RULES_PER_SENDER);
         let recent = ((resource, if is_critical { Pool::RecentCritical } else { Pool::Recent }), size);
@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
     use crate::tests::alert_from;
-    use crate::{Sender, SenderKind, Severity};
+    use crate::{Sender, SenderKind};
 
     fn policy(rate: u32, burst: u32) -> Policy {
         Policy { dedup_window_ms: 0, rule_rate_per_minute: rate, rule_burst: burst, summary_interval_ms: 60_000 }
@@ -175,8 +175,8 @@ mod tests {
                     let _granted = rate_limits.take(&noise, UnixMillis(second * 1_000), &policy);
                 }
             }
-            let severity = if is_critical { Severity(Priority::Critical) } else { Severity(Priority::Notice) };
-            let first = StoredAlert { severity, ..alert_from("quiet", "r") };
+            let priority = if is_critical { Priority::Critical } else { Priority::Notice };
+            let first = StoredAlert { priority, ..alert_from("quiet", "r") };
             prop_assert_eq!(rate_limits.take(&first, UnixMillis(seconds * 1_000), &policy), Ok(()));
         }
     }
@@ -202,7 +202,7 @@ mod tests {
     fn critical_alert_is_notified_after_many_less_severe_ones() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_from("web-1", "r")), 15);
-        let critical = || StoredAlert { severity: Severity(Priority::Critical), ..alert_from("web-1", "r") };
+        let critical = || StoredAlert { priority: Priority::Critical, ..alert_from("web-1", "r") };
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| critical()), 1);
     }
 

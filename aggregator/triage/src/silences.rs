@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 use tiercel_detection::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 use super::alert::OtherFinding;
 use super::notification::OTHER_RULES;
 use super::tracked_findings::TrackedFindings;
-use super::{RateLimitSummary, Severity, StoredAlert, TrackedFinding, UnixMillis, UserActionError};
+use super::{RateLimitSummary, StoredAlert, TrackedFinding, UnixMillis, UserActionError};
 
 /// Limit for pending and active silences. Each accepted alert is compared with all of them.
 pub(super) const SILENCES_MAX: usize = 1_000;
@@ -118,9 +119,9 @@ impl Silence {
         !are_several || self.matchers.include_all_hosts()
     }
 
-    /// Whether the silence covers every alert with this rule, host name and severity.
-    fn covers_kind(&self, rule: &str, hostname: &str, severity: Severity) -> bool {
-        self.matchers.0.iter().all(|matcher| matcher.matches_head(rule, hostname, severity.0) == Some(true))
+    /// Whether the silence covers every alert with this rule, host name and priority.
+    fn covers_kind(&self, rule: &str, hostname: &str, priority: Priority) -> bool {
+        self.matchers.0.iter().all(|matcher| matcher.matches_head(rule, hostname, priority) == Some(true))
     }
 }
 
@@ -135,11 +136,11 @@ impl Matchers {
         self.0.iter()
     }
 
-    /// Whether all matchers match. The alert is decoded only if rule, host name and severity do not decide.
+    /// Whether all matchers match. The alert is decoded only if rule, host name and priority do not decide.
     pub fn hold(&self, alert: &StoredAlert) -> bool {
         let mut rest = Vec::new();
         for matcher in &self.0 {
-            match matcher.matches_head(&alert.rule, &alert.hostname, alert.severity.0) {
+            match matcher.matches_head(&alert.rule, &alert.hostname, alert.priority) {
                 Some(true) => {}
                 Some(false) => return false,
                 None => rest.push(matcher),
@@ -263,9 +264,9 @@ impl Silences {
         findings: &TrackedFindings,
         now: UnixMillis,
     ) -> bool {
-        let OtherFinding { rule, hostname, severity, .. } = other;
+        let OtherFinding { rule, hostname, priority, .. } = other;
         let is_on_several_hosts = findings.is_on_several_hosts(fingerprint);
-        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.covers_kind(rule, hostname, *severity))
+        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.covers_kind(rule, hostname, *priority))
     }
 
     /// Whether an active silence covers all alerts of the summary.
@@ -278,9 +279,9 @@ impl Silences {
         self.active(now).any(|silence| silence.may_cover_counted(finding))
     }
 
-    /// Whether an active silence covers every alert with this rule, host name and severity.
-    pub(super) fn covers_kind(&self, rule: &str, hostname: &str, severity: Severity, now: UnixMillis) -> bool {
-        self.active(now).any(|silence| silence.covers_kind(rule, hostname, severity))
+    /// Whether an active silence covers every alert with this rule, host name and priority.
+    pub(super) fn covers_kind(&self, rule: &str, hostname: &str, priority: Priority, now: UnixMillis) -> bool {
+        self.active(now).any(|silence| silence.covers_kind(rule, hostname, priority))
     }
 
     fn active(&self, now: UnixMillis) -> impl Iterator<Item = &Silence> {

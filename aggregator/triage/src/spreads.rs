@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tiercel_detection::Priority;
 use tiercel_detection::event::Text;
 use uuid::Uuid;
 
 use super::expiring::Expiring;
-use super::{Grouping, Severity, StoredAlert, UnixMillis};
+use super::{Grouping, StoredAlert, UnixMillis};
 
 /// Limit for entries. One is created with a notification, so the rate limits of the rules bound them too. Beyond the limit
 /// the one that expires first is evicted, and the next resource triggers a notification at once.
@@ -31,13 +32,13 @@ pub(super) struct Spreads {
 struct Spread {
     /// Fingerprint on the first resource.
     first: u128,
-    severity: Severity,
+    priority: Priority,
 }
 
 impl Spreads {
     /// Stores that the receiver is notified about the finding, and returns how many other entries were evicted.
     pub(super) fn begin(&mut self, receiver: &Text, alert: &StoredAlert, ends_at: UnixMillis) -> u64 {
-        let spread = Spread { first: alert.fingerprint, severity: alert.severity };
+        let spread = Spread { first: alert.fingerprint, priority: alert.priority };
         self.by_group.insert(group_key(receiver, alert), ends_at, spread, SPREADS_MAX)
     }
 
@@ -52,7 +53,7 @@ impl Spreads {
     ) -> Option<Arc<Grouping>> {
         let key = group_key(receiver, alert);
         let spread = *self.by_group.get(key, now)?;
-        if spread.first == alert.fingerprint || alert.severity < spread.severity {
+        if spread.first == alert.fingerprint || alert.priority < spread.priority {
             return None;
         }
         self.by_group.insert(key, ends_at, spread, SPREADS_MAX);

@@ -11,7 +11,7 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use super::persistent_map::PersistentMap;
-use super::{AlertOutcome, Severity, StoredAlert, UnixMillis};
+use super::{AlertOutcome, StoredAlert, UnixMillis};
 
 /// Limit for findings, at about 500 bytes each. Beyond it, those that need no attention are evicted first, then those with
 /// the lowest priority, the oldest first.
@@ -30,7 +30,7 @@ const HOSTNAMES_MAX: usize = 8;
 const CHANGES_MAX: usize = 4_096;
 
 /// Findings need attention from this priority on.
-const OPEN_SEVERITY: Severity = Severity(Priority::Warning);
+const OPEN_PRIORITY: Priority = Priority::Warning;
 
 /// A resolved finding reopens when it is this many times as frequent as before.
 const REOPEN_FACTOR: u32 = 10;
@@ -48,7 +48,7 @@ pub struct TrackedFinding {
     /// The first hosts.
     pub hostnames: Vec<Text>,
     /// The most severe priority.
-    pub severity: Severity,
+    pub priority: Priority,
     /// When the first alert was received.
     pub first_at: UnixMillis,
     /// When the latest alert was received.
@@ -205,7 +205,7 @@ impl TrackedFinding {
             rule: alert.rule.clone(),
             resource: alert.resource.clone(),
             hostnames: Vec::new(),
-            severity: alert.severity,
+            priority: alert.priority,
             first_at: now,
             last_at: now,
             alerts: 0,
@@ -248,16 +248,16 @@ impl TrackedFinding {
             Some(Decision::Acknowledged(_)) => Some(FindingStatus::Acknowledged),
             Some(Decision::Resolved(_)) => Some(FindingStatus::Resolved),
             None if self.silence.is_some_and(is_active) => Some(FindingStatus::Silenced),
-            None => (self.severity <= OPEN_SEVERITY).then_some(FindingStatus::Open),
+            None => (self.priority <= OPEN_PRIORITY).then_some(FindingStatus::Open),
         }
     }
 
     /// Counts an alert. Returns whether the status may have changed.
     fn count(&mut self, id: AlertId, alert: &StoredAlert, outcome: &AlertOutcome, now: UnixMillis) -> bool {
-        let is_worse = alert.severity < self.severity;
+        let is_worse = alert.priority < self.priority;
         shift(&mut self.trend, self.last_at, now);
         self.trend[0] = self.trend[0].saturating_add(1);
-        self.severity = self.severity.min(alert.severity);
+        self.priority = self.priority.min(alert.priority);
         (self.latest, self.last_at) = (id, now);
         self.alerts += 1;
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
@@ -346,7 +346,7 @@ impl TrackedFindings {
     /// than all before are not suppressed.
     pub(super) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<Text> {
         let finding = self.by_fingerprint.get_mut(alert.fingerprint)?;
-        if alert.severity < finding.severity || finding.acknowledgement(now).is_none() {
+        if alert.priority < finding.priority || finding.acknowledgement(now).is_none() {
             return None;
         }
         let Some(Decision::Acknowledged(acknowledgement)) = &mut Arc::make_mut(finding).decision else { return None };
@@ -455,8 +455,8 @@ impl TrackedFindings {
 
 impl TrackedFinding {
     /// Findings are evicted in this order.
-    fn eviction_order(&self, fingerprint: u128) -> (bool, Reverse<Severity>, UnixMillis, u128) {
+    fn eviction_order(&self, fingerprint: u128) -> (bool, Reverse<Priority>, UnixMillis, u128) {
         let is_resolved = matches!(self.decision, Some(Decision::Resolved(_)));
-        (!is_resolved && self.severity <= OPEN_SEVERITY, Reverse(self.severity), self.last_at, fingerprint)
+        (!is_resolved && self.priority <= OPEN_PRIORITY, Reverse(self.priority), self.last_at, fingerprint)
     }
 }

@@ -15,7 +15,8 @@ pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
 use crate::event::{ProcessSummary, Text, Timestamp};
 
 /// Falco's priorities. The number is the syslog severity; 0 is the most severe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
 pub enum Priority {
     /// 0
@@ -34,6 +35,20 @@ pub enum Priority {
     Informational = 6,
     /// 7
     Debug = 7,
+}
+
+impl TryFrom<u8> for Priority {
+    type Error = String;
+
+    fn try_from(number: u8) -> Result<Self, String> {
+        Self::from_number(number).ok_or_else(|| format!("priority {number} is not 0 to 7"))
+    }
+}
+
+impl From<Priority> for u8 {
+    fn from(priority: Priority) -> Self {
+        priority.number()
+    }
 }
 
 impl Priority {

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tiercel_detection::Priority;
 use tiercel_detection::event::{ProcessSummary, Text, Timestamp};
 use tiercel_detection::{Alert, FieldValue, Fingerprint};
 
 use tiercel_triage::{
     AlertOutcome, ArchiveAlert, Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification,
-    RateLimitSummary, Sender, SenderKind, Severity, UnixMillis,
+    RateLimitSummary, Sender, SenderKind, UnixMillis,
 };
 
 /// Event source of groups and summaries.
@@ -241,7 +242,7 @@ fn group_content(group: &FindingGroup) -> (&'static str, UnixMillis, UnixMillis,
 fn group_member(spread: &FindingSpread) -> GroupMember<'_> {
     GroupMember {
         rule: &spread.rule,
-        priority: spread.severity.0.name(),
+        priority: spread.priority.name(),
         resources: spread.resources.keys().map(|resource| &**resource).collect(),
         example: spread.example.as_ref().map(example),
     }
@@ -268,15 +269,15 @@ fn sender_json(sender: &Sender) -> Value {
 fn group_alert(group: &FindingGroup) -> Alert {
     let time = Timestamp(group.until.0.saturating_mul(1_000_000));
     let labels = group.labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
-    let mut rules: BTreeMap<&str, (Severity, u64, BTreeSet<&str>)> = BTreeMap::new();
+    let mut rules: BTreeMap<&str, (Priority, u64, BTreeSet<&str>)> = BTreeMap::new();
     for spread in &group.spreads {
-        let first = || (spread.severity, 0, BTreeSet::new());
+        let first = || (spread.priority, 0, BTreeSet::new());
         let (_, findings, resources) = rules.entry(&spread.rule).or_insert_with(first);
         *findings += spread.resources.values().sum::<u64>();
         resources.extend(spread.resources.keys().map(|resource| &**resource));
     }
     let mut rules: Vec<_> = rules.into_iter().collect();
-    rules.sort_by_key(|(_, (severity, _, _))| *severity);
+    rules.sort_by_key(|(_, (priority, _, _))| *priority);
     let named: Vec<String> =
         rules.into_iter().map(|(rule, (_, findings, on))| format!("{rule}: {findings} on {}", names(on))).collect();
     let omitted = if group.omitted == 0 { String::new() } else { format!(", and {} more", group.omitted) };
@@ -290,7 +291,7 @@ fn group_alert(group: &FindingGroup) -> Alert {
     let mut hosts = group.spreads.iter().filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
     let first = hosts.next().cloned().unwrap_or_default();
     let is_one_host = group.omitted == 0 && resources.len() == 1 && hosts.all(|host| *host == first);
-    let (moment, priority) = (jiff_timestamp(group.until).strftime("%H:%M:%S.%9f"), group.severity.0);
+    let (moment, priority) = (jiff_timestamp(group.until).strftime("%H:%M:%S.%9f"), group.priority);
     let (findings, named) = (group.findings_len(), named.join(", "));
     Alert {
         time,
@@ -342,10 +343,10 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
     Alert {
         time,
         rule: summary.rule.clone(),
-        priority: summary.severity.0,
+        priority: summary.priority,
         source: SOURCE.into(),
         hostname: only_host(summary),
-        output: format!("{moment}: {} {text}", summary.severity.0.name()).into(),
+        output: format!("{moment}: {} {text}", summary.priority.name()).into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
             ("tiercel.rate_limit.alerts".into(), FieldValue::Unsigned(summary.alerts)),

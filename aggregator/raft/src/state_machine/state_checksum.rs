@@ -139,7 +139,7 @@ mod tests {
         let alerts = (1..=3).map(|fingerprint| {
             Item::Alert(StoredAlert {
                 rule: "Read sensitive file".into(),
-                severity: 4.try_into().unwrap(),
+                priority: 4.try_into().unwrap(),
                 hostname: "web-1".into(),
                 sender: Sender::cluster(),
                 resource: "web-1".into(),

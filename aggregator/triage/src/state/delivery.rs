@@ -483,7 +483,7 @@ impl State {
                 None => Content::Group(FindingGroup {
                     key: group.key,
                     labels: group.labels.clone(),
-                    severity: group.severity,
+                    priority: group.priority,
                     since: group.since,
                     until: group.until,
                     spreads: self.spreads(group)?,
@@ -499,30 +499,30 @@ impl State {
         for other in group.others.values() {
             let spread = others.entry(other.spread_key).or_insert_with(|| FindingSpread {
                 rule: other.rule.clone(),
-                severity: other.severity,
+                priority: other.priority,
                 resources: BTreeMap::new(),
                 example: None,
             });
-            spread.severity = spread.severity.min(other.severity);
+            spread.priority = spread.priority.min(other.priority);
             *spread.resources.entry(other.resource.clone()).or_default() += 1;
         }
         let mut spreads = Vec::with_capacity(group.findings.len() + others.len());
         for finding in &group.findings {
-            let StoredAlert { rule, severity, resource, spread_key, .. } = &finding.alert;
+            let StoredAlert { rule, priority, resource, spread_key, .. } = &finding.alert;
             let mut spread = others.remove(spread_key).unwrap_or_else(|| FindingSpread {
                 rule: rule.clone(),
-                severity: *severity,
+                priority: *priority,
                 resources: BTreeMap::new(),
                 example: None,
             });
             // The alert with the highest priority may have been silenced, and the next alert shown instead.
-            spread.severity = spread.severity.min(*severity);
+            spread.priority = spread.priority.min(*priority);
             *spread.resources.entry(resource.clone()).or_default() += 1;
             spread.example = Some(self.finding(finding)?);
             spreads.push(spread);
         }
         spreads.extend(others.into_values());
-        spreads.sort_by_key(|spread| spread.severity);
+        spreads.sort_by_key(|spread| spread.priority);
         Ok(spreads)
     }
 

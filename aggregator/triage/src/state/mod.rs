@@ -488,7 +488,7 @@ impl SpoolLane {
 /// The ID of an alert without a sequence number; 0 is used before a number is assigned and for alerts of the cluster
 /// itself.
 pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
-    AlertId { spool: DIRECT_SPOOL, generation: Generation(0), lane: Lane::of(alert.severity.0), sequence }
+    AlertId { spool: DIRECT_SPOOL, generation: Generation(0), lane: Lane::of(alert.priority), sequence }
 }
 
 /// The part of an item above `counted`. A skipped range may cover alerts that are stored, but whose ack was lost.

@@ -147,7 +147,7 @@ impl State {
     pub(super) fn is_update(&self, content: &PendingContent, message: &SentMessage) -> bool {
         let is_continued = |finding: &PendingFinding| {
             !message.is_closed
-                && finding.alert.severity >= message.finding.alert.severity
+                && finding.alert.priority >= message.finding.alert.priority
                 && self.now.since_ms(message.sent_at) < REPEATED_MS
         };
         matches!(content, PendingContent::Update(_)) || content.finding().is_some_and(is_continued)

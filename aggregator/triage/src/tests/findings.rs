@@ -135,8 +135,8 @@ fn resolved_finding_reopens_when_it_is_worse_or_ten_times_as_frequent() {
 fn findings_without_need_for_attention_are_evicted_first() {
     let mut findings = crate::tracked_findings::TrackedFindings::default();
     let outcome = AlertOutcome::NoRoute;
-    let count = |findings: &mut crate::tracked_findings::TrackedFindings, fingerprint: u128, severity| {
-        let alert = StoredAlert { fingerprint, severity: Severity(severity), ..alert("a", "none") };
+    let count = |findings: &mut crate::tracked_findings::TrackedFindings, fingerprint: u128, priority| {
+        let alert = StoredAlert { fingerprint, priority, ..alert("a", "none") };
         findings.count(direct_id(&alert, Sequence(0)), &alert, &outcome, UnixMillis(1_000))
     };
     for number in 0..100_000 {
@@ -144,7 +144,7 @@ fn findings_without_need_for_attention_are_evicted_first() {
         assert_eq!(count(&mut findings, number, priority), 0);
     }
     assert_eq!(count(&mut findings, 100_000, Priority::Critical), 6_250);
-    let left = findings.iter().filter(|(_, finding)| finding.severity == Severity(Priority::Notice));
+    let left = findings.iter().filter(|(_, finding)| finding.priority == Priority::Notice);
     assert_eq!((left.count(), findings.iter().count()), (3_750, 93_751));
     assert!(findings.changed_after(1).is_none(), "too many changes");
     assert_eq!(findings.changed_after(findings.last_change() - 1).unwrap().collect::<Vec<_>>(), [100_000]);

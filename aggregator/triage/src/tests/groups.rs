@@ -429,7 +429,7 @@ fn pending_finding_keeps_its_highest_priority() {
             panic!("{}", state.render());
         };
         assert_eq!(group.spreads.len(), 1);
-        assert_eq!(group.spreads[0].severity, Severity(Priority::Critical));
+        assert_eq!(group.spreads[0].priority, Priority::Critical);
     }
 }
 

@@ -242,7 +242,7 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
     let name = spread.split('-').next().unwrap();
     StoredAlert {
         rule: name.into(),
-        severity: Severity(alert.priority),
+        priority: alert.priority,
         hostname: alert.hostname.clone(),
         sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
         resource: alert.hostname.clone(),
