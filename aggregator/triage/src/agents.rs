@@ -203,7 +203,7 @@ impl Agents {
     }
 
     /// Applies a change and returns the alert to raise. Applying a change again has no effect.
-    fn apply(&mut self, update: AgentUpdate) -> Option<StoredAlert> {
+    pub(super) fn apply(&mut self, update: AgentUpdate) -> Option<StoredAlert> {
         let AgentUpdate { agent: name, last_heartbeat_at, change, alert } = update;
         let is_full = self.are_full();
         let known = self.by_name.get_mut(&name);

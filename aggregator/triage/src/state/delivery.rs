@@ -548,7 +548,7 @@ impl Row {
     }
 
     /// Whether the notification waits for the decision of an operator.
-    pub(super) fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         matches!(self.delivery, DeliveryState::Pending { due: HELD, .. })
     }
 

@@ -333,7 +333,7 @@ impl State {
         .sum()
     }
 
-    fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
+    pub(super) fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
         self.rate_limit_summaries.iter().map(|(_, open_summary)| open_summary)
     }
 
