@@ -119,15 +119,16 @@ struct {
 	__type(value, struct request);
 } request_scratch SEC(".maps");
 
-static __always_inline u64 name_text(struct filename *filename)
-{
-	return (u64)BPF_CORE_READ(filename, name);
-}
+/* Returns the address of the kernel's copy of a path in a request. */
+#define NAME_TEXT(type, request, member)                                                                               \
+	(bpf_core_type_exists(struct delayed_filename) ?                                                               \
+		 (u64)BPF_CORE_READ((struct type##___delayed *)(request), member.__incomplete_filename, name) :        \
+		 (u64)BPF_CORE_READ(request, member, name))
 
 static __always_inline void read_open(struct call *call, struct io_open *open)
 {
 	call->arguments[0] = BPF_CORE_READ(open, dfd);
-	call->arguments[1] = name_text(BPF_CORE_READ(open, filename));
+	call->arguments[1] = NAME_TEXT(io_open, open, filename);
 	call->arguments[2] = BPF_CORE_READ(open, how.flags) & ~(u64)O_LARGEFILE;
 	call->arguments[3] = BPF_CORE_READ(open, how.mode);
 	call->submission.resolve = BPF_CORE_READ(open, how.resolve);
@@ -141,40 +142,40 @@ static __always_inline void read_open(struct call *call, struct io_open *open)
 static __always_inline void read_unlink(struct call *call, struct io_unlink *unlink)
 {
 	call->arguments[0] = BPF_CORE_READ(unlink, dfd);
-	call->arguments[1] = name_text(BPF_CORE_READ(unlink, filename));
+	call->arguments[1] = NAME_TEXT(io_unlink, unlink, filename);
 	call->arguments[2] = BPF_CORE_READ(unlink, flags);
 }
 
 static __always_inline void read_mkdir(struct call *call, struct io_mkdir *mkdir)
 {
 	call->arguments[0] = BPF_CORE_READ(mkdir, dfd);
-	call->arguments[1] = name_text(BPF_CORE_READ(mkdir, filename));
+	call->arguments[1] = NAME_TEXT(io_mkdir, mkdir, filename);
 	call->arguments[2] = BPF_CORE_READ(mkdir, mode);
 }
 
 static __always_inline void read_rename(struct call *call, struct io_rename *rename)
 {
 	call->arguments[0] = BPF_CORE_READ(rename, old_dfd);
-	call->arguments[1] = name_text(BPF_CORE_READ(rename, oldpath));
+	call->arguments[1] = NAME_TEXT(io_rename, rename, oldpath);
 	call->arguments[2] = BPF_CORE_READ(rename, new_dfd);
-	call->arguments[3] = name_text(BPF_CORE_READ(rename, newpath));
+	call->arguments[3] = NAME_TEXT(io_rename, rename, newpath);
 	call->arguments[4] = BPF_CORE_READ(rename, flags);
 }
 
 static __always_inline void read_link(struct call *call, struct io_link *link)
 {
 	call->arguments[0] = BPF_CORE_READ(link, old_dfd);
-	call->arguments[1] = name_text(BPF_CORE_READ(link, oldpath));
+	call->arguments[1] = NAME_TEXT(io_link, link, oldpath);
 	call->arguments[2] = BPF_CORE_READ(link, new_dfd);
-	call->arguments[3] = name_text(BPF_CORE_READ(link, newpath));
+	call->arguments[3] = NAME_TEXT(io_link, link, newpath);
 	call->arguments[4] = BPF_CORE_READ(link, flags);
 }
 
 static __always_inline void read_symlink(struct call *call, struct io_link *link)
 {
-	call->arguments[0] = name_text(BPF_CORE_READ(link, oldpath));
+	call->arguments[0] = NAME_TEXT(io_link, link, oldpath);
 	call->arguments[1] = BPF_CORE_READ(link, new_dfd);
-	call->arguments[2] = name_text(BPF_CORE_READ(link, newpath));
+	call->arguments[2] = NAME_TEXT(io_link, link, newpath);
 }
 
 static __always_inline void read_socket(struct call *call, struct io_socket *socket)
@@ -202,7 +203,7 @@ static __always_inline void read_connect(struct call *call, struct io_connect *c
 static __always_inline void read_attribute(struct call *call, struct io_xattr *attribute, u8 operation)
 {
 	if (operation == RING_SETXATTR)
-		call->arguments[0] = name_text(BPF_CORE_READ(attribute, filename));
+		call->arguments[0] = NAME_TEXT(io_xattr, attribute, filename);
 	call->arguments[1] = (u64)&BPF_CORE_READ(attribute, ctx.kname)->name[0];
 }
 
