@@ -88,7 +88,7 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     info!(identity = %credentials.identity(), "certificates are valid");
     load_agent_ca(config, &credentials)?;
     Authenticator::load(&config.api)?;
-    api::configured_login(&config.api)?;
+    api::FirstUser::load(&config.api)?;
     Ok(())
 }
 
@@ -114,7 +114,7 @@ async fn serve(config: Config, file: &Path, consensus: &Handle, ingest: &Handle)
     }
     let agent_ca = load_agent_ca(&config, &credentials)?;
     let auth = Authenticator::load(&config.api)?;
-    let first_login = api::configured_login(&config.api)?;
+    let first_user = api::FirstUser::load(&config.api)?;
     let listeners = Listeners::bind(&config.listen)?;
     let owner = find_owner(&config)?;
     keep_history(&config, owner)?;
@@ -132,7 +132,7 @@ async fn serve(config: Config, file: &Path, consensus: &Handle, ingest: &Handle)
     let name = node_name(&config, &credentials);
     let address = listeners.api.reachable_address();
     let stop = agents.stop.clone();
-    ingest.spawn(api::add_first_user(cluster.clone(), name, first_login, current.clone(), address, stop));
+    ingest.spawn(api::add_first_user(cluster.clone(), name, first_user, current.clone(), address, stop));
     let dispatch = dispatch::start(cluster.clone(), current.clone());
     let archives = {
         let _entered = ingest.enter();

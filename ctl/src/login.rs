@@ -25,7 +25,7 @@ pub(crate) async fn log_in(client: &Client, connection: &Connection, arguments: 
                 Some(password) => password,
                 None => Secret(rpassword::prompt_password("Password: ").context("failed to read the password")?),
             };
-            (name.clone(), client.log_in(&Login { name: name.clone(), password }).await?)
+            (name.clone(), client.log_in(&Login { name: name.clone(), password, new_password: None }).await?)
         }
         (None, Some(token)) => {
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;

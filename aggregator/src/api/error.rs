@@ -35,6 +35,9 @@ pub enum ApiError {
         /// Reason.
         message: &'static str,
     },
+    /// The password is right, but only permits setting a new one.
+    #[error("the initial password must be changed")]
+    PasswordChangeRequired,
     /// Too many logins have failed, or too many wait.
     #[error("too many logins; retry in {} s", retry_after.as_secs().max(1))]
     TooManyLogins {
@@ -107,6 +110,7 @@ impl ApiError {
             Self::InvalidParameter { .. } => "invalid_parameter",
             Self::Unauthorized { .. } => "unauthorized",
             Self::LoginFailed { .. } => "login_failed",
+            Self::PasswordChangeRequired => "password_change_required",
             Self::TooManyLogins { .. } => "too_many_logins",
             Self::NotFound { .. } => "not_found",
             Self::MethodNotAllowed { .. } => "method_not_allowed",
@@ -125,6 +129,7 @@ impl ApiError {
                 "log in, use a certificate from `tiercel-certs issue client NAME`, or send `Authorization: Bearer TOKEN` with a token from `tiercelctl token create` or api.tokens"
             }
             Self::LoginFailed { .. } => "for a new link, ask an admin to run `tiercelctl user reset-password NAME`",
+            Self::PasswordChangeRequired => "log in to the web UI, or add `new_password` to POST /api/v1/session",
             Self::TooManyLogins { .. } => "the limit is for this address and user; other addresses can log in",
             Self::NotFound { hint, .. } | Self::DatabaseUnavailable { hint, .. } => hint,
             Self::MethodNotAllowed { .. } => "see GET /api/v1/openapi.json",
@@ -178,7 +183,7 @@ impl ResponseError for ApiError {
             Self::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
             Self::NotFound { .. } => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
-            Self::Forbidden { .. } => StatusCode::FORBIDDEN,
+            Self::Forbidden { .. } | Self::PasswordChangeRequired => StatusCode::FORBIDDEN,
             Self::Rejected { .. } => StatusCode::CONFLICT,
             Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::UnknownOutcome => StatusCode::GATEWAY_TIMEOUT,

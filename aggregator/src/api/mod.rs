@@ -58,7 +58,7 @@ use crate::cluster_view::{ClusterView, ReplicatedCounters};
 pub use auth::{Authenticator, Token, TokenError};
 pub use cluster::Operations;
 pub use error::ApiError;
-pub use first_user::{add_first_user, configured_login};
+pub use first_user::{FirstUser, add_first_user};
 pub use stream_permits::StreamPermits;
 
 use crate::history::{Backend, Filter, History, HistoryAlert, HistoryError};

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_rest as rest;
 use tiercel_triage::{AccountChange, Author, AuthorKind, LoginMethod, UserAction};
 
-use super::auth::{Permission, Principal, Sender, is_name, new_secret, parse_secret, read_user, set_session_cookie};
+use super::auth::{
+    Permission, Principal, Sender, is_name, is_too_short, new_secret, parse_secret, read_user, set_session_cookie,
+};
 use super::silences::apply_user_action;
 use super::{Api, ApiError};
 
@@ -30,8 +32,12 @@ pub(super) async fn log_in(
     request: HttpRequest,
     login: web::Json<rest::Login>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::Login { name, password } = login.into_inner();
-    let method = verify_password(&api, &request, &name, password).await?;
+    let rest::Login { name, password, new_password } = login.into_inner();
+    if let Some(new_password) = new_password {
+        let proved = verify_password(&api, &request, &name, password).await?;
+        return replace_password(&api, &request, &name, proved, new_password).await;
+    }
+    let method = verify_login(&api, &request, &name, password).await?;
     start_session(&api, &name, method).await
 }
 
@@ -90,8 +96,20 @@ pub(super) async fn log_out(
     Ok(WithCookie(rest::Empty {}, set_session_cookie(None)))
 }
 
+/// Like [`verify_password`], but rejects a password that only permits setting a new one.
+pub(super) async fn verify_login(
+    api: &Api,
+    request: &HttpRequest,
+    name: &str,
+    password: rest::Secret,
+) -> Result<LoginMethod, ApiError> {
+    let must_change = is_too_short(&password);
+    let method = verify_password(api, request, name, password).await?;
+    if must_change { Err(ApiError::PasswordChangeRequired) } else { Ok(method) }
+}
+
 /// Returns the login method that the password proves. The answer and its time do not depend on whether the user exists.
-pub(super) async fn verify_password(
+async fn verify_password(
     api: &Api,
     request: &HttpRequest,
     name: &str,

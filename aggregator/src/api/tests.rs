@@ -13,7 +13,7 @@ use tiercel_proto::mtls::{ClientRole, ClientTls, Credentials, PENDING_MAX, Role,
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::auth::{Permission, new_secret};
+use super::auth::{Permission, hash_password, new_secret};
 use super::endpoint::Endpoint;
 use super::{Api, Authenticator, StreamPermits, Token, routes, serve};
 use crate::agent_ca::AgentCa;
@@ -1156,6 +1156,32 @@ fn cookie(response: &reqwest::Response) -> String {
         "{cookie}"
     );
     cookie.split(';').next().unwrap().to_owned()
+}
+
+#[actix_web::test]
+async fn short_initial_password_only_permits_setting_a_new_one() {
+    let server = TestServer::open(0, None);
+    let login = LoginMethod::Password(hash_password("admin").unwrap());
+    let add = UserAction::ChangeAccount(AccountChange::AddFirstUser { user: "admin".into(), login });
+    server.cluster.apply_user_action(Author::new(AuthorKind::Member, "one"), add).await.unwrap().unwrap();
+    let url = format!("{}/api/v1/session", server.url);
+    let (_, basic) = answer(server.stranger().get(&url).basic_auth("admin", Some("admin"))).await;
+    assert_eq!(basic["error"]["code"], "password_change_required");
+
+    let long = "correct horse battery";
+    for (password, new_password, error) in [
+        ("wrong", None, Some("login_failed")),
+        ("wrong", Some(long), Some("login_failed")),
+        ("admin", None, Some("password_change_required")),
+        ("admin", Some("short"), Some("invalid_parameter")),
+        ("admin", Some(long), None),
+        ("admin", Some(long), Some("login_failed")),
+        (long, None, None),
+    ] {
+        let login = json!({"name": "admin", "password": password, "new_password": new_password});
+        let (_, response) = answer(server.stranger().post(&url).json(&login)).await;
+        assert_eq!(response["error"]["code"].as_str(), error, "{login}");
+    }
 }
 
 #[actix_web::test]

@@ -95,6 +95,8 @@ pub struct ApiSettings {
     pub tokens: Vec<ApiToken>,
     /// Token with which any number of hosts can join as agents.
     pub agent_token: Option<ApiToken>,
+    /// Name of the first user; `None` for the default.
+    pub admin_name: Option<String>,
     /// File with the password of the first user; `None` for a one-time link.
     pub admin_password_file: Option<PathBuf>,
     /// Reverse proxies.

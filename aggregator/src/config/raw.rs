@@ -405,8 +405,10 @@ pub(super) struct RawApi {
     /// Bearer tokens, as an alternative to client certificates and to the tokens of users.
     #[serde(default)]
     pub(super) tokens: Vec<RawToken>,
-    /// File with the password of the first user, who is called `admin`. Read only while the cluster has no users. Default:
-    /// the log contains a one-time link to set the password.
+    /// Name of the first user. Default: admin.
+    pub(super) admin_name: Option<String>,
+    /// File with the password of the first user. Used only while the cluster has no users. A password with less than 12
+    /// characters must be changed at the first login. Default: the log contains a one-time link to set the password.
     pub(super) admin_password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) proxy: RawApiProxy,

@@ -114,6 +114,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
                 role: ClientRole::Viewer,
                 token_file,
             }),
+            admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),
             oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),

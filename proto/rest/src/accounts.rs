@@ -31,6 +31,9 @@ pub struct Login {
     pub name: String,
     /// Password.
     pub password: Secret,
+    /// Replaces the password. Required after the error `password_change_required`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_password: Option<Secret>,
 }
 
 /// The sender of a request and what he may do.

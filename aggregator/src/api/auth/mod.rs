@@ -29,12 +29,12 @@ use tokio::sync::Semaphore;
 
 use failed_logins::FailedLogins;
 pub(super) use oidc::{Oidc, OidcLogin};
-pub(super) use password::{Passwords, hash_password};
+pub(super) use password::{Passwords, hash_password, is_too_short};
 pub(super) use permission::Permission;
 pub(super) use secret::{cookie, is_name, new_secret, parse_secret, set_session_cookie};
 pub use token::{Token, TokenError};
 
-use super::session::verify_password;
+use super::session::verify_login;
 use super::{Api, ApiError};
 use crate::config::{ApiProxy, ApiSettings};
 use crate::history::Filter;
@@ -236,7 +236,7 @@ async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
         if let Some(principal) = find_principal(api, &password).await {
             return Ok(principal);
         }
-        verify_password(api, request.request(), &name, Secret(password)).await?;
+        verify_login(api, request.request(), &name, Secret(password)).await?;
         let message = "the user is disabled";
         return enabled_access(api, &name)
             .map(|access| Principal::new(AuthorKind::User, name, access))

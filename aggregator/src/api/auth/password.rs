@@ -53,6 +53,9 @@ impl Default for Passwords {
 impl Passwords {
     /// Returns the hash of a new password.
     pub(in crate::api) async fn hash(&self, address: IpAddr, password: Secret) -> Result<PasswordHash, ApiError> {
+        if is_too_short(&password) {
+            return Err(invalid_length());
+        }
         let Secret(password) = password;
         self.compute(address, move || hash_password(&password)).await?
     }
@@ -94,11 +97,20 @@ impl Passwords {
 
 const FAILED: ApiError = ApiError::Internal { message: "failed to compute the hash of a password" };
 
+/// Returns whether users cannot choose this password. The first user can have one from the configuration.
+pub(in crate::api) fn is_too_short(Secret(password): &Secret) -> bool {
+    password.chars().count() < CHARACTERS_MIN
+}
+
+fn invalid_length() -> ApiError {
+    let hint = format!("at least {CHARACTERS_MIN} characters, such as four random words");
+    ApiError::parameter("password", "too short or too long", hint)
+}
+
 /// Returns the hash of a new password with the recommended parameters and a random salt.
 pub(in crate::api) fn hash_password(password: &str) -> Result<PasswordHash, ApiError> {
-    if password.chars().count() < CHARACTERS_MIN || password.len() > BYTES_MAX {
-        let hint = format!("at least {CHARACTERS_MIN} characters, such as four random words");
-        return Err(ApiError::parameter("password", "too short or too long", hint));
+    if password.is_empty() || password.len() > BYTES_MAX {
+        return Err(invalid_length());
     }
     let hash = Argon2::default().hash_password(password.as_bytes()).map_err(|_| FAILED)?;
     Ok(PasswordHash(hash.to_string().into()))

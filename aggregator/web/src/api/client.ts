@@ -9,6 +9,7 @@ export class RequestError extends Error {
     readonly status: number,
     message: string,
     readonly hint: string,
+    readonly code = "",
   ) {
     super(message);
   }
@@ -76,7 +77,12 @@ function errorOf(status: number, text: string): RequestError {
   try {
     const document: ErrorResponse | string = JSON.parse(text);
     if (typeof document === "string") return new RequestError(status, sentence(document), "");
-    return new RequestError(status, sentence(document.error.message), sentence(document.error.hint));
+    return new RequestError(
+      status,
+      sentence(document.error.message),
+      sentence(document.error.hint),
+      document.error.code,
+    );
   } catch {
     return new RequestError(status, `The server responded with status ${status}.`, "");
   }

@@ -27,20 +27,28 @@ export function LoginPage() {
 /** The form, which is also shown over a page whose session has expired. */
 export function LoginForm() {
   const [link] = useState(linkSecret);
+  // Name and initial password of a user who has to choose a new one.
+  const [initial, setInitial] = useState<{ name: string; password: string }>();
+  const isNew = Boolean(link || initial);
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
   const submit = async (data: FormData) => {
+    const name = String(data.get("name"));
     const password = String(data.get("password"));
-    if (link && password !== data.get("repeated")) return setError("The passwords differ.");
+    if (isNew && password !== data.get("repeated")) return setError("The passwords differ.");
     setBusy(true);
     try {
       if (link) await request("POST", "/v1/session/link", { link, password });
-      else await request("POST", "/v1/session", { name: data.get("name"), password });
+      else if (initial) await request("POST", "/v1/session", { ...initial, new_password: password });
+      else await request("POST", "/v1/session", { name, password });
       await loadSession();
       if (path.value === "/login") navigate("/", true);
     } catch (reason) {
-      setError(reason instanceof RequestError ? `${reason.message} ${reason.hint}` : String(reason));
+      if (reason instanceof RequestError && reason.code === "password_change_required") {
+        setInitial({ name, password });
+        setError("");
+      } else setError(reason instanceof RequestError ? `${reason.message} ${reason.hint}` : String(reason));
     }
     setBusy(false);
   };
@@ -52,24 +60,25 @@ export function LoginForm() {
         submit(new FormData(event.currentTarget));
       }}
     >
-      <h1>{link ? "Set your password" : "Log in"}</h1>
-      {!link && (
+      <h1>{isNew ? "Set your password" : "Log in"}</h1>
+      {!isNew && (
         <label class="field">
           <span>User name</span>
           <input name="name" autocomplete="username" autocapitalize="off" required />
         </label>
       )}
       <label class="field">
-        <span>{link ? "New password, at least 12 characters" : "Password"}</span>
+        <span>{isNew ? "New password, at least 12 characters" : "Password"}</span>
         <input
+          key={isNew}
           name="password"
           type="password"
-          autocomplete={link ? "new-password" : "current-password"}
-          minLength={link ? 12 : undefined}
+          autocomplete={isNew ? "new-password" : "current-password"}
+          minLength={isNew ? 12 : undefined}
           required
         />
       </label>
-      {link && (
+      {isNew && (
         <label class="field">
           <span>Repeat the password</span>
           <input name="repeated" type="password" autocomplete="new-password" required />
@@ -82,9 +91,9 @@ export function LoginForm() {
       )}
       <div class="buttons">
         <button type="submit" class="main" disabled={isBusy}>
-          {link ? "Set password and log in" : "Log in"}
+          {isNew ? "Set password and log in" : "Log in"}
         </button>
-        {oidc && !link && (
+        {oidc && !isNew && (
           <a
             class="button"
             href={href(
