@@ -1,5 +1,5 @@
 /** One line: pages, with a number only where action is needed, the time, and the user. */
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import { logOut, session } from "../api/session";
 import type { Agents, Silence } from "../api/types";
@@ -27,6 +27,12 @@ export function Header() {
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
   };
   const current = pageOf(path.value)?.path;
+  const pages = useRef<HTMLElement>(null);
+  // A phone shows only some of the names.
+  useEffect(() => {
+    const link = pages.current?.querySelector<HTMLElement>("[aria-current]");
+    if (link) pages.current?.scrollTo({ left: link.offsetLeft - innerWidth / 2 });
+  }, [current]);
   return (
     <header class="bar">
       <a class="brand" href={href("/")}>
@@ -35,7 +41,7 @@ export function Header() {
         </svg>
         Tiercel
       </a>
-      <nav aria-label="Pages">
+      <nav ref={pages} aria-label="Pages">
         {PAGES.map((page) => (
           <a key={page.path} href={href(pageLink(page))} aria-current={page.path === current ? "page" : undefined}>
             {page.name} {numbers[page.name]}

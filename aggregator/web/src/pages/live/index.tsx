@@ -93,7 +93,7 @@ export function LivePage() {
   const total = rates.current.total();
   return (
     <>
-      <SearchBar hint={`${plural(total, "alert")} in 5 minutes`} hasRange={false} />
+      <SearchBar hint={`${plural(total, "new alert")} in 5 minutes`} hasRange={false} />
       <div class="split live">
         <main>
           <h1 class="vh">Live</h1>
@@ -194,7 +194,9 @@ function LastMinutes({ rates }: { rates: Rates }) {
   return (
     <>
       <section>
-        <h2>Last 5 minutes</h2>
+        <h2>
+          Last 5 minutes <span class="dim">on this page</span>
+        </h2>
         <ul class="rates">
           {rates.byPriority().map(({ name, values, total }) => (
             <li key={name} class={name}>
