@@ -63,10 +63,9 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
         let data = [("tls.crt", &files.certificate), ("tls.key", &files.key)];
         secrets.write(&format!("{name}-ca"), &read_files(&data)?).await?;
     }
-    let mut aggregator = secrets.read(&format!("{name}-aggregator")).await?.unwrap_or_default();
-    if let Some(reason) = reason_to_renew(&aggregator, &ca, arguments, &directory, now)? {
-        println!("new certificates: {reason}");
-        aggregator.extend(issue(&ca, arguments, &directory, now)?);
+    let stored = secrets.read(&format!("{name}-aggregator")).await?.unwrap_or_default();
+    let aggregator = renew(stored.clone(), &ca, arguments, &directory, now)?;
+    if aggregator != stored {
         secrets.write(&format!("{name}-aggregator"), &aggregator).await?;
     }
     let for_agents = ["ca.crt", "agent-token"].iter().filter_map(|file| aggregator.get_key_value(*file));
@@ -86,6 +85,19 @@ fn read_ca(arguments: &Arguments, data: Option<Data>, directory: &Path, now: Sys
     let files = KeyPairFiles { certificate: certificate?, key: key? };
     let (ca, reason) = Ca::take_over(&files, Some(&arguments.trust_domain), validity)?;
     Ok((ca, reason.is_some()))
+}
+
+/// Returns the Secret of the aggregators with valid certificates. Its tokens stay the same: aggregators read them only at
+/// their start, and other senders have one in their configuration.
+fn renew(mut data: Data, ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> anyhow::Result<Data> {
+    if let Some(reason) = reason_to_renew(&data, ca, arguments, directory, now)? {
+        println!("new certificates: {reason}");
+        data.extend(issue(ca, arguments, directory, now)?);
+    }
+    for file in ["agent-token", "http-input-token"] {
+        data.entry(file.to_owned()).or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
+    }
+    Ok(data)
 }
 
 fn reason_to_renew(
@@ -114,7 +126,7 @@ fn reason_to_renew(
     Ok(None)
 }
 
-/// Issues all certificates of the aggregators. Tokens are renewed with them, because a node that was removed knows them.
+/// Issues all certificates of the aggregators.
 fn issue(ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> anyhow::Result<Data> {
     let validity = Validity::days(now, CERTIFICATE_DAYS);
     let request = |role, name: &str, dns_names| {
@@ -129,14 +141,11 @@ fn issue(ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> a
         data.insert(format!("{pod}.crt"), issued.certificate_pem);
         data.insert(format!("{pod}.key"), issued.key_pem);
     }
-    let token = || format!("{:032x}", rand::random::<u128>());
     data.extend(
         [
             ("ca.crt", ca.certificate_pem().to_owned()),
             ("client.crt", client.certificate_pem),
             ("client.key", client.key_pem),
-            ("agent-token", token()),
-            ("http-input-token", token()),
         ]
         .map(|(file, text)| (file.to_owned(), text)),
     );
@@ -223,7 +232,7 @@ mod tests {
         let three = arguments(3, &["tiercel"]);
         let (ca, is_new) = read_ca(&three, None, directory.path(), now).unwrap();
         assert!(is_new);
-        let data = issue(&ca, &three, directory.path(), now).unwrap();
+        let data = renew(Data::new(), &ca, &three, directory.path(), now).unwrap();
         let reason = |data: &Data, arguments: &Arguments, days: u64| {
             let now = now + Duration::from_hours(24 * days);
             reason_to_renew(data, &ca, arguments, directory.path(), now).unwrap()
@@ -233,5 +242,9 @@ mod tests {
         assert_eq!(reason(&data, &three, 340), Some("the old ones expire soon"));
         assert_eq!(reason(&data, &arguments(5, &[]), 0), Some("an aggregator has none"));
         assert_eq!(reason(&data, &arguments(3, &["ui.example.org"]), 0), Some("the aggregators have other names"));
+
+        let renewed = renew(data.clone(), &ca, &arguments(5, &[]), &directory.path().join("later"), now).unwrap();
+        let kept: Vec<_> = data.keys().filter(|file| data[*file] == renewed[*file]).collect();
+        assert_eq!(kept, ["agent-token", "ca.crt", "http-input-token"]);
     }
 }
