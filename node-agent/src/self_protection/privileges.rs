@@ -39,8 +39,10 @@ fn kept(config: &Config) -> CapabilitySet {
 /// # Errors
 /// If a capability cannot be dropped.
 pub fn restrict(config: &Config) -> anyhow::Result<()> {
-    let kept = kept(config);
     let held = capabilities(None).context("failed to read the capabilities of the agent")?;
+    let mut kept = kept(config);
+    // Some container engines, such as Docker of Debian 12, can permit BPF programs only with this one.
+    kept.set(CapabilitySet::SYS_ADMIN, !held.permitted.contains(CapabilitySet::BPF | CapabilitySet::PERFMON));
     if !config.starts_programs() {
         restrict_programs(kept, held.effective)?;
     }
