@@ -65,6 +65,8 @@ outputs:
   # One POST request per alert. While the server is unavailable, up to 4096 alerts are queued. `ca_file` replaces the CAs of
   # the system. More keys: url_file, cert_file and key_file, proxy_url, headers, basic_auth, bearer_token_file.
   http: {enabled: false, url: "https://alerts.example.org/", ca_file: /etc/tiercel/certs/ca.pem, timeout: 5s, format: json}
+  # Falco's gRPC API. For other hosts: listen: 0.0.0.0:5060, tls: {cert_file, key_file, client_ca_file}
+  grpc: {enabled: false, listen: "unix:///run/falco/falco.sock"}
 
 # Audit events of a Kubernetes API server, for rules with `source: k8s_audit`: from its audit webhook or its log.
 # kubernetes_audit:

@@ -191,8 +191,8 @@ pub struct OutputsConfig {
     pub program: Option<ProgramOutput>,
     /// A server.
     pub http: Option<HttpOutput>,
-    /// Falco's gRPC API.
-    pub grpc: Option<GrpcOutput>,
+    /// Listeners of Falco's gRPC API.
+    pub grpc: Vec<GrpcOutput>,
     /// Optional keys of JSON lines.
     pub json_keys: JsonKeys,
 }

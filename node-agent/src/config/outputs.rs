@@ -86,14 +86,26 @@ fn http(raw: Option<Located<RawHttp>>, document: &mut Document) -> Option<HttpOu
     Some(output)
 }
 
-fn grpc(raw: RawGrpc, document: &mut Document) -> Option<GrpcOutput> {
-    raw.enabled.filter(|enabled| enabled.value)?;
-    let Some(listen) = raw.listen else { return Some(GrpcOutput::Unix(GRPC_SOCKET.into())) };
+fn grpc(raw: RawGrpc, document: &mut Document) -> Vec<GrpcOutput> {
+    if !raw.enabled.is_some_and(|enabled| enabled.value) {
+        return Vec::new();
+    }
+    let first = grpc_listener(raw.listen, raw.tls, document);
+    let second = raw.socket.map(GrpcOutput::Unix).filter(|socket| Some(socket) != first.as_ref());
+    first.into_iter().chain(second).collect()
+}
+
+fn grpc_listener(
+    listen: Option<Located<String>>,
+    tls: Option<RawServerTls>,
+    document: &mut Document,
+) -> Option<GrpcOutput> {
+    let Some(listen) = listen else { return Some(GrpcOutput::Unix(GRPC_SOCKET.into())) };
     if let Some(path) = listen.value.strip_prefix("unix://") {
         return Some(GrpcOutput::Unix(path.into()));
     }
     let address = address(&listen, document)?;
-    let Some(RawServerTls { cert_file, key_file, client_ca_file: Some(client_ca_file) }) = raw.tls else {
+    let Some(RawServerTls { cert_file, key_file, client_ca_file: Some(client_ca_file) }) = tls else {
         document.error(&listen, "`tls` with `client_ca_file` is required; for local clients, use unix://PATH instead");
         return None;
     };

@@ -319,6 +319,8 @@ pub(super) struct RawGrpc {
     pub(super) enabled: Option<Located<bool>>,
     /// `unix://PATH`, or `address:port` with `tls`. Default: unix:///run/falco/falco.sock, as in Falco.
     pub(super) listen: Option<Located<String>>,
+    /// Path of a socket for local clients, in addition to `listen`.
+    pub(super) socket: Option<PathBuf>,
     /// Required for `address:port`, with `client_ca_file`.
     pub(super) tls: Option<RawServerTls>,
 }

@@ -132,7 +132,7 @@ outputs:
   syslog: {enabled: true}
   program: {enabled: true, command: 'logger -t alerts'}
   http: {enabled: true, url: 'http://127.0.0.1:2801/', timeout: 2s, format: text}
-  grpc: {enabled: true}
+  grpc: {enabled: true, socket: /run/second.sock}
 ";
     let outputs = parse(text).unwrap().outputs;
     let timeout = Duration::from_secs(5);
@@ -145,7 +145,7 @@ outputs:
         ..HttpOptions::default()
     };
     assert_eq!(outputs.http, Some(HttpOutput { options, format: Format::Text }));
-    assert_eq!(outputs.grpc, Some(GrpcOutput::Unix("/run/falco/falco.sock".into())));
+    assert_eq!(outputs.grpc, ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into())));
     check_errors(&[
         ("outputs: {http: {enabled: true, url: 'ftp://x/'}}", "expected http://host[:port]/path or https://"),
         (

@@ -188,7 +188,7 @@ fn open(
         let stats = OutputStats::new(counters, "http", writer.target());
         outputs.push(Box::new(Worker::start(writer, style(http.format), stats, threads)?));
     }
-    if let Some(grpc) = &config.grpc {
+    for grpc in &config.grpc {
         let stats = OutputStats::new(counters, "grpc", grpc.to_string());
         let output = Grpc::start(grpc, stats, threads);
         outputs.push(Box::new(output.with_context(|| format!("failed to serve gRPC clients on {grpc}"))?));

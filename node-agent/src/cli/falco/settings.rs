@@ -302,7 +302,7 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
         true => Some(http(keys, needed("http_output.url")?, format)?),
         false => None,
     };
-    let grpc = if enabled("grpc")? && enabled("grpc_output")? { Some(grpc(keys)?) } else { None };
+    let grpc = if enabled("grpc")? && enabled("grpc_output")? { vec![grpc(keys)?] } else { Vec::new() };
     Ok(OutputsConfig { stdout, file, syslog, program, http, grpc, json_keys: json_keys(keys)? })
 }
 

@@ -27,7 +27,7 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     let address = tiercel_ports::free_address().unwrap();
     let tls = TlsFiles { ca: file("ca.crt"), certificate: file("server.crt"), key: file("server.key") };
     let grpc = GrpcOutput::Tcp { address, tls };
-    let mut outputs = Outputs::start(&OutputsConfig { grpc: Some(grpc), ..OutputsConfig::default() }).unwrap();
+    let mut outputs = Outputs::start(&OutputsConfig { grpc: vec![grpc], ..OutputsConfig::default() }).unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
     let mut client = Command::new(python)
