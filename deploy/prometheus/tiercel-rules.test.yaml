@@ -2,6 +2,22 @@
 rule_files: [tiercel-rules.yaml]
 evaluation_interval: 1m
 tests:
+  - name: totals add the agents, and count replicated metrics once
+    interval: 1m
+    input_series:
+      - {series: 'tiercel_agent_events_received_total{job="agent",instance="web-1"}', values: '0+600x10'}
+      - {series: 'tiercel_agent_events_received_total{job="agent",instance="web-2"}', values: '0+600x10'}
+      - {series: 'tiercel_agent_events_dropped_total{job="agent",instance="web-1"}', values: '0+60x10'}
+      - {series: 'tiercel_aggregator_alerts_accepted_total{job="aggregator",instance="a-1"}', values: '0+120x10'}
+      - {series: 'tiercel_aggregator_alerts_accepted_total{job="aggregator",instance="a-2"}', values: '0+120x10'}
+    promql_expr_test:
+      - expr: '{__name__=~"job:.*"}'
+        eval_time: 10m
+        exp_samples:
+          - {labels: 'job:tiercel_agent_events_received:rate5m{job="agent"}', value: 20}
+          - {labels: 'job:tiercel_agent_events_dropped:rate5m{job="agent"}', value: 1}
+          - {labels: 'job:tiercel_aggregator_alerts_accepted:rate5m{job="aggregator"}', value: 2}
+
   - name: no alerts without problems
     interval: 1m
     input_series:

@@ -28,7 +28,8 @@ fn directory() -> PathBuf {
 /// Returns all metrics used in the rules, and those used with `increase`; `pattern` selects those of one program.
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
-    let expressions: String = rules.split("expr:").skip(1).map(|rule| rule.split("labels:").next().unwrap()).collect();
+    let end = Regex::new("labels:|record:").unwrap();
+    let expressions: String = rules.split("expr:").skip(1).map(|rule| end.split(rule).next().unwrap()).collect();
     let names = |pattern: String| -> BTreeSet<String> {
         let found = Regex::new(&pattern).unwrap();
         let names: BTreeSet<_> = found.captures_iter(&expressions).map(|found| found[1].to_owned()).collect();

@@ -1,6 +1,15 @@
 # Prometheus alerts for Tiercel (`rule_files`). Thresholds for the cluster follow those of etcd.
 # Replicated metrics have the same value on all members, so the rules use `max`, not `sum`.
 groups:
+  - name: tiercel-totals
+    rules:
+      - record: job:tiercel_agent_events_received:rate5m
+        expr: sum by (job) (rate(tiercel_agent_events_received_total[5m]))
+      - record: job:tiercel_agent_events_dropped:rate5m
+        expr: sum by (job) (rate(tiercel_agent_events_dropped_total[5m]))
+      - record: job:tiercel_aggregator_alerts_accepted:rate5m
+        expr: max by (job) (rate(tiercel_aggregator_alerts_accepted_total[5m]))
+
   - name: tiercel-agent
     rules:
       - alert: TiercelAgentHookFailed
