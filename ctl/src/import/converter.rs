@@ -347,7 +347,12 @@ pub(super) fn rules(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
 }
 
 pub(super) fn set(target: &mut Value, option: &str, value: Value) {
-    let place = option.split('.').fold(target, |place, name| &mut place[name]);
+    let place = option.split('.').fold(target, |place, name| {
+        if !place.is_object() {
+            *place = json!({});
+        }
+        &mut place[name]
+    });
     *place = value;
 }
 

@@ -8,21 +8,43 @@ use super::{falcosidekick, parse};
 /// The Secret with the files that the receivers need.
 const SECRET: &str = "tiercel-receivers";
 
+/// Values that have the same meaning in our chart.
+const UNCHANGED: [&str; 9] = [
+    "images",
+    "customRules",
+    "agent",
+    "aggregator",
+    "ingress",
+    "httpRoute",
+    "certificates",
+    "networkPolicy",
+    "monitoring",
+];
+
 pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
     let table = parse(include_str!("../../../deploy/helm/tiercel/falco-values.yaml"))?;
     let source = parse(text)?;
     let values = Section::root(&source);
     let mut target = json!({});
+    for own in UNCHANGED.iter().filter_map(|name| values.get(name)) {
+        set(&mut target, &own.path, own.value.clone());
+    }
     converter.apply(&table, &values, &mut target);
-    if let Some(custom) = values.get("customRules") {
-        set(&mut target, "customRules", custom.value.clone());
+    // The converter skips empty values, but this one selects the port.
+    if source["falco"]["grpc"]["unixSocketPath"] == "" {
+        set(&mut target, "agent.config.outputs.grpc.listen", "0.0.0.0:5060".into());
     }
     if let Some(config) = values.get("falcosidekick.config") {
         let config = falcosidekick::convert_section(&Section::root(config.value), converter)?;
-        set(&mut target, "aggregator.config", config);
+        for section in Section::root(&config).children() {
+            set(&mut target, &format!("aggregator.config.{}", section.path), section.value.clone());
+        }
         if converter.has_secrets() {
             set(&mut target, "aggregator.secretName", SECRET.into());
         }
+    }
+    if let Some(user) = values.get("falcosidekick.webui.user") {
+        converter.leave_out(&user.path, "it contains a password; pass it to `helm install` with `--set`");
     }
     for (name, rule) in rules(&table) {
         let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else { continue };

@@ -28,7 +28,8 @@ driver: {kind: modern_ebpf, loader: {enabled: false}}
 resources: {limits: {memory: 2Gi}}
 customRules: {own.yaml: '- list: tokens2345678901234567890'}
 collectors: {containerEngine: {engines: {cri: {sockets: [/run/k3s.sock]}}, hooks: [start]}}
-falco: {json_output: true, jsonOutput: true, priority: notice, rules_files: [/etc/falco/rules.d]}
+networkPolicy: {enabled: false}
+falco: {grpc: {enabled: true, unixSocketPath: ''}, stdout_output: {enabled: false}, json_output: true, jsonOutput: true, priority: notice, rules_files: [/etc/falco/rules.d]}
 falcosidekick: {enabled: true, replicaCount: 1, webui: {user: 'admin:admin'}, config: {slack: {webhookurl: https://hooks.slack.com/services/SECRET}}}
 falcoctl: {artifact: {install: {enabled: false}}}
 ",

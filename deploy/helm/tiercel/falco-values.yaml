@@ -41,6 +41,7 @@ extra.else: "- set `agent.config`"
 extraArgs: "- set `agent.config`"
 mounts.volumes: agent.volumes
 mounts.volumeMounts: agent.volumeMounts
+mounts.enforceProcMount: ""
 controller.daemonset.updateStrategy: agent.updateStrategy
 controller.kind: {daemonset: "", else: "- the agent runs on each node; see `kubernetes_audit` in agent.yaml for audit events"}
 controller.else: "- the agent runs on each node"
@@ -152,14 +153,19 @@ falco.falco_libs: ""
 falco.base_syscalls: ""
 falco.plugins_hostinfo: ""
 falco.syscall_event_timeouts: ""
+falco.syscall_buf_size_preset: "- set `agent.config.capture.ring_buffer_size`"
+falco.syscall_drop_failed_exit: ""
+falco.modern_bpf: ""
+falco.metadata_download: ""
+falco.container_engines: "- set `agent.config.containers.sockets`"
 falco.static_fields: "- add fields to the output of rules in `customRules`"
 
-# Notifications. `falcosidekick.config` is converted by `tiercelctl config import`.
+# Notifications. `falcosidekick.config` is converted by `tiercelctl config import`, `webui.user` by the templates.
 falcosidekick.enabled: ""
 falcosidekick.config: ""
 falcosidekick.replicaCount: ""
 falcosidekick.webui.enabled: ""
-falcosidekick.webui.user: "- the user `admin` sets a password with a one-time link"
+falcosidekick.webui.user: ""
 falcosidekick.webui.redis: ""
 falcosidekick.webui.ingress.enabled: ingress.enabled
 falcosidekick.webui.ingress.ingressClassName: ingress.className
@@ -168,6 +174,7 @@ falcosidekick.webui.ingress.else: "- set `ingress`"
 falcosidekick.webui.else: "- the web UI belongs to the aggregators; set `aggregator`"
 falcosidekick.else: "- the aggregators replace falcosidekick; set `aggregator`"
 responseActions.enabled: {"false": "", else: "- not supported"}
+falcotalon: "- not supported"
 falco-talon: "- not supported"
 
 # Rules and monitoring.

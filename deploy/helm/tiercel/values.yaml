@@ -1,7 +1,8 @@
 # Values of Falco's chart are accepted too: `helm install` shows those that have no effect. See docs/kubernetes.md.
 
 # The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart.
-images: {registry: docker.io/tiercel, tag: "", pullPolicy: IfNotPresent}
+# `localhost` is for images of `make packages` that were imported on each node.
+images: {registry: localhost, tag: "", pullPolicy: IfNotPresent}
 imagePullSecrets: []
 
 # Prefix of all names. Default: the name of the release.
@@ -40,8 +41,8 @@ aggregator:
   config: {}
   # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`.
   secretName: ""
-  # Storage class and size of the volume of each aggregator. Without volumes, `enabled: false`, all data is lost when two
-  # pods are deleted.
+  # Storage class and size of the volume of each aggregator. Without volumes, `enabled: false`, a deleted pod cannot rejoin
+  # its cluster: use this only for a trial with one replica.
   persistence: {enabled: true, storageClassName: "", size: 10Gi}
   resources:
     requests: {cpu: 100m, memory: 256Mi}

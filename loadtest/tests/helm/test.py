@@ -15,6 +15,7 @@ APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.op
 ERRORS = {
     "falco: {jsonOutput: true}": "unknown value falco.jsonOutput; did you mean falco.json_output?",
     "tolerationz: []": "unknown value tolerationz; did you mean tolerations?",
+    "falcosidekick: {webui: {user: admin}}": "must be NAME:PASSWORD",
     "aggregator: {replicas: 2}": "must be one of 1, 3, 5",
 }
 
@@ -33,7 +34,7 @@ def check(name, values, versions, *arguments):
     if rendered.returncode:
         failures.append(f"{name}: {rendered.stderr}")
     for document in filter(None, yaml.load_all(rendered.stdout, yaml.CSafeLoader)):
-        text = str(document)
+        text = str([document, versions])
         if document["apiVersion"] in APIS or text in checked:
             continue
         checked.add(text)
@@ -52,8 +53,9 @@ failures = []
 cases = yaml.safe_load(Path(__file__).with_name("values.yaml").read_text())
 for name, values in cases.items():
     check(name, values, VERSIONS)
+    check(name, values, OLD_VERSIONS)
 check("with other APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
-check("old version", cases["defaults"], OLD_VERSIONS)
+subprocess.run(["helm", "lint", "--strict", "--quiet", chart], check=True)
 for values, expected in ERRORS.items():
     if expected not in (error := render(values).stderr):
         failures.append(f"{values}: expected `{expected}`, found `{error}`")

@@ -68,6 +68,10 @@ outputs of the agent:
     http_output: {enabled: true, url: "http://collector.logging:8080/falco"}
     syscall_event_drops: {actions: [log, alert], rate: 0.1, max_burst: 10, threshold: 0.1}
 metadata from the API server: {collectors: {kubernetes: {enabled: true}}, responseActions: {enabled: false}, services: null}
+copied from earlier versions of the chart:
+  mounts: {enforceProcMount: false}
+  falcotalon: {enabled: false}
+  falco: {syscall_buf_size_preset: 4, metadata_download: {max_mb: 100}, container_engines: {docker: {enabled: false}}}
 values of this chart:
   aggregator:
     replicas: 1

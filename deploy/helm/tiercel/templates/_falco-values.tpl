@@ -70,3 +70,11 @@ Converts values of Falco's chart to those of this chart, by the rules in falco-v
 {{- end }}
 {{- fail (printf "unknown value %s; %s" .path (empty $similar | ternary "see `helm show values`" (printf "did you mean %s?" (join " or " $similar)))) }}
 {{- end }}
+
+{{/* The first user of the web UI as NAME:PASSWORD, or nothing. */}}
+{{- define "tiercel.firstUser" -}}
+{{- with ((.Values.falcosidekick).webui).user }}
+  {{- if not (regexMatch "^[^:]+:." .) }}{{ fail "falcosidekick.webui.user must be NAME:PASSWORD" }}{{ end }}
+  {{- . }}
+{{- end }}
+{{- end }}

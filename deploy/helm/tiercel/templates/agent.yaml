@@ -102,16 +102,25 @@ spec:
           env: &env
             - name: TIERCEL_AGENT__NODE__NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - {name: HOST_ROOT, value: /host}
             {{- with .Values.agent.env }}{{ toYaml . | nindent 12 }}{{ end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             runAsUser: 0
             capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
+            # It writes to a directory of the host.
+            seLinuxOptions: {type: spc_t}
           volumeMounts:
             - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
             - {name: join, mountPath: /etc/tiercel/join, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel}
+            # All files that the configuration names must exist.
+            {{- if $grpc.tls }}
+            - {name: grpc, mountPath: /etc/tiercel/grpc, readOnly: true}
+            {{- end }}
+            {{- with .Values.agent.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       containers:
         - name: agent
           {{- include "tiercel.image" (list "agent" .) | nindent 10 }}
@@ -144,6 +153,8 @@ spec:
             - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
             - {name: ca, mountPath: /etc/tiercel/join, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel}
+            - {name: host-etc, mountPath: /host/etc, readOnly: true}
+            - {name: host-run, mountPath: /host/run, readOnly: true}
             - {name: cgroup, mountPath: /sys/fs/cgroup, readOnly: true}
             - {name: bpf, mountPath: /sys/fs/bpf}
             {{- if .Values.customRules }}
@@ -151,8 +162,9 @@ spec:
             {{- end }}
             {{- if $grpc.tls }}
             - {name: grpc, mountPath: /etc/tiercel/grpc, readOnly: true}
-            {{- else if $grpc.enabled }}
-            - {name: grpc, mountPath: /run/falco}
+            {{- end }}
+            {{- if $grpc.enabled }}
+            - {name: socket, mountPath: /run/falco}
             {{- end }}
             {{- with .Values.agent.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
@@ -162,6 +174,9 @@ spec:
         - {name: ca, secret: {secretName: {{ $name }}, items: [{key: ca.crt, path: ca.crt}]}}
         # Alerts that no aggregator has acked yet, and the certificate.
         - {name: data, hostPath: {path: /var/lib/tiercel/{{ .Release.Namespace }}-{{ include "tiercel.name" . }}, type: DirectoryOrCreate}}
+        # Users, and sockets of container runtimes. Some hosts deny access to the root directory of init.
+        - {name: host-etc, hostPath: {path: /etc}}
+        - {name: host-run, hostPath: {path: /run}}
         - {name: cgroup, hostPath: {path: /sys/fs/cgroup}}
         - {name: bpf, hostPath: {path: /sys/fs/bpf}}
         {{- if .Values.customRules }}
@@ -169,8 +184,9 @@ spec:
         {{- end }}
         {{- if $grpc.tls }}
         - {name: grpc, secret: {secretName: {{ default (printf "%s-grpc" $name) .Values.certs.existingSecret }}}}
-        {{- else if $grpc.enabled }}
-        - {name: grpc, hostPath: {path: /run/falco, type: DirectoryOrCreate}}
+        {{- end }}
+        {{- if $grpc.enabled }}
+        - {name: socket, hostPath: {path: /run/falco, type: DirectoryOrCreate}}
         {{- end }}
         {{- with .Values.agent.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
 ---
@@ -218,6 +234,8 @@ outputs:
   stdout: {enabled: true}
   {{- if hasSuffix ":5060" (dig "outputs" "grpc" "listen" "" .Values.agent.config) }}
   grpc:
+    # The chart of falco-exporter uses it by default, even if it has certificates.
+    socket: /run/falco/falco.sock
     tls: {client_ca_file: /etc/tiercel/grpc/ca.crt, cert_file: /etc/tiercel/grpc/server.crt, key_file: /etc/tiercel/grpc/server.key}
   {{- end }}
 uplink:

@@ -3,6 +3,7 @@
 {{- $labels := include "tiercel.labels" (list "aggregator" .) }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $falcosidekick := dig "config" dict (.Values.falcosidekick | default dict) }}
+{{- $user := include "tiercel.firstUser" . }}
 {{- $ownConfig := deepCopy $config }}
 {{- range list "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog" }}
   {{- $_ := unset $ownConfig . }}
@@ -33,6 +34,16 @@ stringData:
   config.yaml: | {{- toYaml $falcosidekick | nindent 4 }}
 ---
 {{- end }}
+{{- if $user }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-admin
+  labels: {{- $labels | nindent 4 }}
+stringData:
+  password: {{ (splitn ":" 2 $user)._1 | quote }}
+---
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -52,7 +63,8 @@ spec:
   ordinals: {start: 1}
   # The members form a cluster as soon as all are running. Updates restart one after the other.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  # A restarted member is ready before the leader has found its new address.
+  minReadySeconds: 30
   selector:
     matchLabels: {{- include "tiercel.selector" (list "aggregator" .) | nindent 6 }}
   template:
@@ -142,6 +154,9 @@ spec:
             - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
             - {name: certs, mountPath: /etc/tiercel/certs, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
+            {{- if $user }}
+            - {name: admin, mountPath: /etc/tiercel/admin, readOnly: true}
+            {{- end }}
             {{- if .Values.aggregator.secretName }}
             - {name: secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
@@ -152,6 +167,9 @@ spec:
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         - {name: certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
+        {{- if $user }}
+        - {name: admin, secret: {secretName: {{ $name }}-admin, defaultMode: 0440}}
+        {{- end }}
         {{- with .Values.aggregator.secretName }}
         - {name: secrets, secret: {secretName: {{ . }}, defaultMode: 0440}}
         {{- end }}
@@ -217,6 +235,9 @@ spec:
 listen: {ingest: "0.0.0.0:5050", raft: "0.0.0.0:5051", http_input: "0.0.0.0:2801", api: "0.0.0.0:2802"}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
 tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt, key_file: /etc/tiercel/certs/tls.key}
+{{- with include "tiercel.firstUser" . }}
+api: {admin_name: {{ (splitn ":" 2 .)._0 | quote }}, admin_password_file: /etc/tiercel/admin/password}
+{{- end }}
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
   key_file: /etc/tiercel/certs/agent-ca.key

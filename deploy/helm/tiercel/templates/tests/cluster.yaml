@@ -1,6 +1,6 @@
 {{- include "tiercel.convertFalcoValues" . }}
 {{- $name := include "tiercel.name" . }}
-# `helm test`: succeeds when all members are reachable and up to date, and agents can connect.
+# `helm test`: succeeds when all members are reachable and up to date, and an agent is connected.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -19,7 +19,17 @@ spec:
   containers:
     - name: test
       {{- include "tiercel.image" (list "aggregator" .) | nindent 6 }}
-      command: [tiercelctl, cluster, wait, --timeout=2m]
+      command:
+        - sh
+        - -ec
+        - |
+          tiercelctl cluster wait --timeout 2m
+          for attempt in $(seq 60); do
+            tiercelctl agents list | grep -w connected && exit
+            sleep 2
+          done
+          echo "no agent is connected; see the log of the DaemonSet {{ $name }}-agent"
+          exit 1
       env:
         - {name: TIERCEL_SERVER, value: "https://{{ $name }}:2802"}
         - {name: TIERCEL_CA, value: /etc/tiercel/certs/ca.crt}
