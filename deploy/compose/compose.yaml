@@ -5,7 +5,7 @@ name: tiercel
 services:
   # Creates the certificates and the token with which the agent joins, once.
   certificates:
-    image: tiercel-aggregator:0.1.0
+    image: localhost/tiercel-aggregator:0.1.0
     user: "0"
     entrypoint: [sh, -ec]
     command:
@@ -22,18 +22,18 @@ services:
     volumes: ["certificates:/certs"]
 
   aggregator:
-    image: tiercel-aggregator:0.1.0
+    image: localhost/tiercel-aggregator:0.1.0
     depends_on:
       certificates: {condition: service_completed_successfully}
     restart: unless-stopped
-    ports: ["2802:2802", "5050:5050"]
+    ports: ["127.0.0.1:2802:2802"]
     volumes:
       - certificates:/certs:ro
       - ./aggregator.yaml:/etc/tiercel/aggregator.yaml:ro
       - alerts:/var/lib/tiercel/aggregator
 
   agent:
-    image: tiercel-agent:0.1.0
+    image: localhost/tiercel-agent:0.1.0
     depends_on: [aggregator]
     restart: unless-stopped
     entrypoint: [sh, -ec]
@@ -45,9 +45,11 @@ services:
     pid: host
     cgroup: host
     cap_drop: [ALL]
-    cap_add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN]
+    # Add BPF and PERFMON if your Docker knows them: the agent then drops SYS_ADMIN after its start.
+    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
+      HOST_ROOT: /host
       TIERCEL_AGENT__NODE__NAME: ${HOSTNAME:-docker-host}
       TIERCEL_AGENT__UPLINK__AGGREGATORS: '["aggregator:5050"]'
       TIERCEL_AGENT__UPLINK__TLS__CA_FILE: /certs/ca.pem
@@ -56,8 +58,9 @@ services:
     volumes:
       - certificates:/certs:ro
       - spool:/var/lib/tiercel
-      # For the names and images of containers.
-      - /var/run/docker.sock:/var/run/docker.sock:ro
+      # For the names of users, and the names and images of containers.
+      - /etc:/host/etc:ro
+      - /var/run/docker.sock:/host/var/run/docker.sock:ro
 
 volumes:
   certificates:
