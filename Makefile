@@ -17,10 +17,10 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster fuzz check fix
+.PHONY: help setup build docs packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster fuzz check fix
 
 help: ## list targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
 
 setup: ## install all dependencies for building and testing
 	@dev/setup.sh test
@@ -28,6 +28,10 @@ setup: ## install all dependencies for building and testing
 build: ## build all programs
 	@dev/setup.sh build
 	$(CARGO) build --workspace --locked
+
+docs: ## build the documentation as a book in target/book
+	@dev/setup.sh docs
+	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
 packages: ## create Debian packages, archives and container images in target/packages
 	@dev/setup.sh packages
@@ -52,16 +56,18 @@ test: ## run all tests
 	$(CARGO) build --workspace --locked
 	$(CARGO) nextest run --workspace --locked --no-fail-fast
 
-test-packages: ## install, upgrade and remove the Debian packages in a container with systemd (as root)
-	@dev/setup.sh packages
+test-packages: ## test the results of `make packages` in a container with systemd, and with Docker Compose (as root)
+	@dev/setup.sh test-packages
 	@dev/packages/test.sh
+	@dev/packages/test-images.sh
 
 test-kernels: ## run the kernel tests and the agent on Debian's kernel in qemu
 	@dev/setup.sh kernels
 	@dev/kernels/test.sh
 
-test-cluster: ## install the Helm chart in the cluster that KUBECONFIG names, and wait for an alert
-	@dev/kubernetes/test.sh
+test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONFIG names, or in a new one on this machine (as root)
+	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
+	@dev/kubernetes/test.sh $(HELM_ARGS)
 
 test-benign: ## run benign workloads for BENIGN_MINUTES (60); fails above 4 false positives
 	@dev/setup.sh test

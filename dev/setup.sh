@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs missing dependencies: setup.sh build|test|packages|kernels|fuzz|check|bench. Prints what it installs and never prompts.
+# Installs missing dependencies: setup.sh build|test|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -38,6 +38,20 @@ need_packages() {
     need strip binutils
     need buildah buildah
     need busybox busybox-static
+    need patchelf patchelf
+    [ -e /usr/share/zoneinfo ] || missing+=(tzdata)
+  fi
+  if [ "$purpose" = cluster ]; then
+    need containerd containerd
+    need podman podman
+    need ip iproute2
+    need iptables iptables
+    need openssl openssl
+    [ -e /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
+  fi
+  if [ "$purpose" = test-packages ]; then
+    need dockerd docker.io
+    need ip iproute2
     need mmdebstrap mmdebstrap
     need systemd-nspawn systemd-container
   fi
@@ -187,11 +201,21 @@ install_kubernetes_tools() {
   [ ! -e "$tools/bin/kubernetes-validate" ] || return 0
   say "installing: kubernetes-validate, helm"
   "$tools/bin/pip" install --quiet kubernetes-validate==1.37.0
-  command -v helm >/dev/null || {
-    command -v micromamba >/dev/null &&
-      micromamba create --yes --quiet --prefix "$tools/kubernetes" --channel conda-forge kubernetes-helm >/dev/null
-  } || say "helm is not available; the tests of the chart will be skipped"
+  command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
+    say "helm is not available; the tests of the chart will be skipped"
 }
+
+# Installs programs that Debian 12 does not have to .tools/NAME/bin.
+need_conda_packages() { # need_conda_packages NAME PACKAGE...
+  local prefix
+  prefix=$(realpath -m "$(dirname "$0")/../.tools/$1")
+  [ ! -d "$prefix/bin" ] || return 0
+  command -v micromamba >/dev/null || { say "micromamba is required to install: ${*:2}"; return 1; }
+  say "installing: ${*:2}"
+  micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "${@:2}" >/dev/null
+}
+
+need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
 install_web_packages() {
@@ -207,7 +231,13 @@ need_packages
 install_packages
 install_rust
 case $purpose in
-  build | kernels) ;;
+  build | kernels | packages) ;;
+  docs) need_mdbook || cargo install --locked --quiet mdbook ;;
+  test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
+  cluster)
+    need_cargo_tool nextest cargo-nextest
+    need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns
+    ;;
   bench) need_tansu ;;
   test)
     need_cargo_tool nextest cargo-nextest
@@ -215,8 +245,9 @@ case $purpose in
     install_kubernetes_tools
     need_tansu
     install_web_packages
+    need_mdbook || say "mdbook is not available; the tests will not build the book"
     ;;
   fuzz) need_cargo_tool fuzz cargo-fuzz ;;
   check) need_cargo_tool deny cargo-deny ;;
-  *) fail "unknown purpose '$purpose': expected build, test, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, test, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

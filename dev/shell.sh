@@ -10,3 +10,24 @@ wait_until() { # wait_until SECONDS COMMAND...
     sleep 0.1
   done
 }
+
+# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and a command that writes the
+# file in "```yaml MARK NAME". With TEXT, only the blocks that contain it. Fails if there is none.
+documented() { # documented FILE MARK [TEXT]
+  awk -v mark="$2" -v text="${3:-}" '
+    /^```./ { is_marked = $2 == mark; name = $3; block = ""; next }
+    /^```/ && is_marked && (text == "" || index(block, text)) {
+      printf "%s", name ? "cat >" name " <<\\END_OF_FILE\n" block "END_OF_FILE\n" : block
+      is_found = 1
+    }
+    /^```/ { is_marked = 0 }
+    { block = block $0 "\n" }
+    END { exit !is_found }' "$1" || { echo "$1 has no block for $2 ${3:-}" >&2; return 1; }
+}
+
+# Runs these blocks in this shell.
+run_documented() { # run_documented FILE MARK [TEXT]
+  local commands
+  commands=$(documented "$@")
+  eval "$commands"
+}

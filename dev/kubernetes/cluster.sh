@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
 # A Kubernetes cluster with one node on this machine, in a network namespace of its own, for `make test-cluster`:
-#   cluster.sh start          start it and print the path of its kubeconfig
-#   cluster.sh load IMAGE...  copy images from podman
-#   cluster.sh stop           stop it and delete its data
+#   cluster.sh start    start it and print the path of a file with the environment variables for its clients
+#   cluster.sh stop     stop it and delete its data
 set -euo pipefail
 
 readonly here=/tmp/tiercel-kubernetes network=tiercel-kubernetes
 readonly outside=10.213.0.1 node=10.213.0.2
-tools=$(realpath "${KUBERNETES_TOOLS:-$(dirname "$0")/../../.tools/kubernetes}")
+tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
 export PATH=$tools/bin:$PATH KUBECONFIG=$here/admin.conf CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
 
 inside() { nsenter --net="/run/netns/$network" "$@"; }
@@ -22,7 +21,7 @@ run() { # run NAME COMMAND...: in the background
 wait_until() { # wait_until WHAT COMMAND...
   local what=$1 attempt
   shift
-  for ((attempt = 0; attempt < 120; attempt++)); do
+  for ((attempt = 0; attempt < 600; attempt++)); do
     "$@" >/dev/null 2>&1 && return 0
     sleep 0.5
   done
@@ -120,17 +119,27 @@ start_control_plane() {
   wait_until "API server" kubectl get --raw /readyz
   # The API server reads logs with the certificate of this group.
   kubectl create clusterrolebinding api-server --clusterrole cluster-admin --group kubeadm:cluster-admins >/dev/null
-  run controller-manager kube-controller-manager --kubeconfig "$here/controller-manager.conf" \
+  run controller-manager kube-controller-manager --kubeconfig "$here/controller-manager.conf" --leader-elect=false \
     --use-service-account-credentials --root-ca-file "$pki/ca.crt" --service-account-private-key-file "$pki/sa.key"
-  run scheduler kube-scheduler --kubeconfig "$here/scheduler.conf"
+  run scheduler kube-scheduler --kubeconfig "$here/scheduler.conf" --leader-elect=false
   run dns coredns -conf "$here/Corefile"
 }
 
+# The kubelet and the pods write to these directories and kernel settings. Those of this machine must not change.
+readonly isolate='
+  for directory in /var/lib /var/log /run/netns; do mount -t tmpfs tmpfs $directory; done
+  for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_max{keys,bytes}; do
+    cp /proc/sys/$setting /var/lib/ && mount --bind /var/lib/${setting##*/} /proc/sys/$setting
+  done
+  mount --make-rshared /
+  exec "$@"'
+
 start_node() {
-  run containerd containerd --config "$here/containerd.toml"
+  run containerd unshare --mount bash -ec "$isolate" - containerd --config "$here/containerd.toml"
   wait_until containerd ctr version
   pause_image
-  run kubelet kubelet --config "$here/kubelet.yaml" --kubeconfig "$here/kubelet.conf" --root-dir "$here/kubelet" \
+  run kubelet nsenter --mount --target "$(cat "$here/containerd.pid")" \
+    kubelet --config "$here/kubelet.yaml" --kubeconfig "$here/kubelet.conf" --root-dir "$here/kubelet" \
     --hostname-override node-1 --node-ip "$node"
   run proxy kube-proxy --kubeconfig "$here/admin.conf" --hostname-override node-1 --proxy-mode iptables \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
@@ -141,12 +150,7 @@ start_node() {
 pause_image() {
   printf 'int pause(void);\nint main(void) { for (;;) pause(); }\n' | cc -static -x c -o "$here/pause" -
   tar -C "$here" -c pause | podman import -q --change 'ENTRYPOINT ["/pause"]' - localhost/pause:1 >/dev/null
-  load localhost/pause:1
-}
-
-load() {
-  local image
-  for image in "$@"; do podman save -q "$image" | ctr -n k8s.io images import - >/dev/null; done
+  podman save -q localhost/pause:1 | ctr -n k8s.io images import - >/dev/null
 }
 
 # Clusters of providers have a storage class. Here, volumes are directories.
@@ -156,7 +160,7 @@ make_storage() {
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer,
   metadata: {name: directory, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}
 EOF
-  for number in 1 2 3; do
+  for number in {1..6}; do
     mkdir -p "$here/volumes/$number"
     kubectl create -f - >/dev/null <<EOF
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: directory-$number}, spec: {storageClassName: directory, capacity: {storage: 10Gi},
@@ -174,8 +178,7 @@ stop() {
     containers=$(ctr -n k8s.io tasks list -q 2>/dev/null || true)
     for container in $containers; do ctr -n k8s.io tasks delete --force "$container" >/dev/null 2>&1 || true; done
     for file in "$here"/*.pid; do kill -KILL "$(cat "$file")" 2>/dev/null || true; done
-    awk -v here="$here/" 'index($2, here) == 1 {print $2}' /proc/self/mounts | sort -r | xargs -r umount -l
-    rm -rf "$here"
+    rm -rf "$here" "$CONTAINERD_ADDRESS"{,.ttrpc}
   }
   ip netns delete "$network" 2>/dev/null || true
 }
@@ -183,14 +186,16 @@ stop() {
 case ${1:-} in
   start)
     stop
+    [ ! -e "$CONTAINERD_ADDRESS" ] || { echo "this machine is a node of k3s; set KUBECONFIG" >&2; exit 1; }
     make_network
     configure
     start_control_plane
     start_node
     make_storage
-    echo "$here/admin.conf"
+    printf 'export PATH=%q:$PATH KUBECONFIG=%q CONTAINERD_ADDRESS=%q CONTAINERD_PID=%q\n' \
+      "$tools/bin" "$KUBECONFIG" "$CONTAINERD_ADDRESS" "$(cat "$here/containerd.pid")" >"$here/env"
+    echo "$here/env"
     ;;
-  load) shift && load "$@" ;;
   stop) stop ;;
-  *) sed -n '2,5s/^# \?//p' "$0" >&2 && exit 2 ;;
+  *) sed -n '2,4s/^# \?//p' "$0" >&2 && exit 2 ;;
 esac

@@ -1,40 +1,136 @@
 #!/usr/bin/env bash
-# Installs the chart in the cluster that KUBECONFIG names, and removes it afterwards. Succeeds if an alert about a container
-# passes an agent and three aggregators, also after the leader has been replaced. Arguments are passed to `helm install`.
+# Tests the chart with the commands of the documentation. Arguments are passed to `helm install`.
+#
+# With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards. Without, it starts a cluster on
+# this machine with the images of `make packages`, and adds the tests that need access to the node.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-export PATH=$PWD/.tools/kubernetes/bin:$PATH
+root=$(realpath "$(dirname "$0")/../..")
+source "$root/dev/shell.sh"
+PATH=$PATH:$root/.tools/kubernetes/bin
+install_arguments=("$@")
 readonly namespace=tiercel-test
 
-ctl() { kubectl -n "$namespace" exec "tiercel-aggregator-$1" -c aggregator -- tiercelctl "${@:2}"; }
+helm() { if [ "$1" = install ]; then command helm "$@" "${install_arguments[@]}"; else command helm "$@"; fi; }
 
-# alert POD: reads the password file in a new pod, and waits for the alert about it
+# follow CHAPTER [TEXT]: runs the commands of a chapter, in the namespace of the test
+follow() {
+  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root/docs/$1.md") test-cluster "${2:-}"
+}
+
+expect() { wait_until 180 slowly "$@" || "$@" || { echo "no success within 3 minutes: $*" >&2; exit 1; }; }
+slowly() { sleep 1 && "$@"; }
+
+ctl() { kubectl -n "$namespace" exec tiercel-aggregator-1 -- tiercelctl "$@"; }
+lists() { ctl "$1" list | grep -F "$2"; }
+
+is_notified() {
+  kubectl -n "$namespace" logs --selector app.kubernetes.io/component=aggregator --tail 1000 |
+    grep "Sensitive file read.*k8s_pod_name=$1"
+}
+
+# alert POD: reads the password file in a new pod, and waits for the notification about it
 alert() {
-  local attempt
-  kubectl -n "$namespace" run "$1" --image "$image" --restart Never --image-pull-policy IfNotPresent --overrides '{"spec": {"terminationGracePeriodSeconds": 0}}' \
-    --command -- sh -c 'echo >/etc/shadow; cat /etc/shadow; sleep 60' >/dev/null
-  for ((attempt = 0; attempt < 60; attempt++)); do
-    if ctl "$2" alerts list --condition "fd.name = /etc/shadow and k8s.pod.name = $1" --output json 2>/dev/null | grep -q '"rule"'; then
-      echo "alert about pod $1 arrived"
-      return 0
-    fi
-    sleep 2
-  done
-  echo "no alert about pod $1" >&2
-  return 1
+  local image
+  image=$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.spec.template.spec.containers[0].image}')
+  kubectl -n "$namespace" run "$1" --image "$image" --restart Never --command -- sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
+  expect is_notified "$1"
 }
 
-cleanup() {
-  helm -n "$namespace" uninstall tiercel >/dev/null || true
-  kubectl delete namespace "$namespace" --wait=false >/dev/null
+test_installation() {
+  step 'install, and notify before and after a restart of all aggregators'
+  follow kubernetes 'kubectl label'
+  follow kubernetes 'helm install tiercel'
+  alert first
+  kubectl -n "$namespace" rollout restart statefulset/tiercel-aggregator
+  kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 10m
+  alert second
+  follow kubernetes 'alerts list'
 }
 
-kubectl create namespace "$namespace" >/dev/null
-trap cleanup EXIT
-helm install tiercel deploy/helm/tiercel --namespace "$namespace" --wait --timeout 10m "$@"
-image=$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.spec.template.spec.containers[0].image}')
-helm test tiercel --namespace "$namespace"
-alert first 1
-kubectl -n "$namespace" rollout restart statefulset/tiercel-aggregator
-kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 10m
-alert second 2
+test_changes() {
+  step 'configure, back up and upgrade'
+  echo https://localhost:9/ >slack-url
+  follow kubernetes 'customRules:'
+  follow kubernetes 'helm upgrade'
+  expect lists rules 'Shell in the shop'
+  expect lists receiver chat
+  ctl cluster wait
+  follow kubernetes 'cluster backup'
+  [ -s tiercel.backup ]
+  follow upgrading
+}
+
+test_privileges() {
+  step 'detect attacks with the capabilities and the seccomp filter of the pod'
+  local id bundle
+  id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent -o 'jsonpath={..containerStatuses[0].containerID}')
+  bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
+  jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
+  jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and (.process.capabilities.bounding | length) == 5' container.json
+  AGENT_CONTAINER=$PWD/container.json TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh \
+    cargo nextest run --manifest-path "$root/Cargo.toml" --locked -p tiercel-loadtest --no-fail-fast --success-output never \
+    --test aliases --test default_rules --test known_attacks --retries 0 -E 'test(/attack|other_paths/)'
+}
+
+# request SERVICE PORT PATH [OPTION...]: from the node to the first pod of a service of the release falco
+request() {
+  local address
+  address=$(kubectl -n falco get endpointslices --selector "kubernetes.io/service-name=$1" -o 'jsonpath={..endpoints[0].addresses[0]}')
+  nsenter --net --target "$CONTAINERD_PID" curl --silent --insecure --noproxy '*' "https://$address:$2$3" "${@:4}"
+}
+
+# log_in JSON_FIELDS EXPECTED_TEXT
+log_in() { request falco 2802 /api/v1/session --json "{\"name\": \"admin\", \"password\": \"admin\"$1}" | grep "$2"; }
+
+test_values_of_falco() {
+  step 'install with the values of a guide for Falco'
+  local name method=/falco.version.service/version
+  local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
+  openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
+  for name in server client; do
+    openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
+  done 2>/dev/null
+  follow kubernetes 'helm install falco'
+  kubectl -n falco rollout status daemonset/falco-agent --timeout 5m
+  expect log_in '' password_change_required
+  log_in ", \"new_password\": \"$(openssl rand -hex 12)\"" '"role":"admin"'
+  log_in '' login_failed
+  head -c 5 /dev/zero >empty-message
+  request falco-grpc 5060 $method "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
+  curl --silent --http2-prior-knowledge --unix-socket /run/falco/falco.sock "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
+}
+
+uninstall() {
+  helm -n "$namespace" uninstall tiercel || true
+  kubectl delete namespace "$namespace" --wait=false
+}
+
+in_existing_cluster() {
+  kubectl create namespace "$namespace"
+  trap 'uninstall; rm -rf "$scratch"' EXIT
+  test_installation
+  test_changes
+}
+
+in_new_cluster() {
+  local environment
+  [ -e "$root/target/packages/SHA256SUMS" ] || { echo "no images; run 'make packages'" >&2; exit 1; }
+  trap '"$root/dev/kubernetes/cluster.sh" stop; rm -rf "$scratch"' EXIT
+  environment=$("$root/dev/kubernetes/cluster.sh" start)
+  source "$environment"
+  # Agents capture only the pods, not the rest of this machine.
+  install_arguments+=(--set "agent.config.capture.scope.process_tree=$CONTAINERD_PID")
+  (cd "$root/target/packages" && follow air-gapped)
+  kubectl create namespace "$namespace"
+  test_installation
+  test_changes
+  test_privileges
+  uninstall
+  test_values_of_falco
+}
+
+scratch=$(mktemp -d)
+cd "$scratch"
+ln -s "$root/deploy" .
+if [ -n "${KUBECONFIG:-}" ]; then in_existing_cluster; else in_new_cluster; fi
+step passed

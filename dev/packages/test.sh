@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Tests the packages in target/packages as the only software of a Debian 12 container with systemd: installs them, lets
-# the host join, reads a protected file, upgrades the agent while alerts wait in its spool, and removes everything.
+# the host join, reads a protected file, upgrades the agent while alerts wait in its spool, restores a backup, and removes everything.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source dev/shell.sh
 
 readonly base=$PWD/target/debian-12 root=$PWD/target/debian-12-test
 
@@ -10,6 +11,7 @@ say() { printf 'packages: %s\n' "$*"; }
 fail() { printf 'packages: %s\n' "$*" >&2; exit 1; }
 
 stop() {
+  [ $? -eq 0 ] || inside journalctl --no-pager --lines 20 --unit 'tiercel-*' || true
   kill "$container" 2>/dev/null || true
   wait "$container" 2>/dev/null || true
   rm -rf "$root"
@@ -17,17 +19,18 @@ stop() {
 
 # Starts the container and waits for its systemd. It has its own loopback interface and no other network.
 start() {
-  [ -e "$base/etc" ] || mmdebstrap --quiet --variant=minbase --include=systemd-sysv bookworm "$base"
+  [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
+  [ -e "$base/etc" ] || mmdebstrap --quiet --variant=minbase --include=systemd-sysv,dbus,curl bookworm "$base"
   rm -rf "$root"
   cp -a "$base" "$root"
-  cp target/packages/*.deb "$root/root/"
+  cp -r target/packages/* "$root/root/"
   echo '127.0.0.1 localhost aggregator-1.example.org' >"$root/etc/hosts"
   echo web-1 >"$root/etc/hostname"
   systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network --console=pipe \
     --capability=CAP_BPF,CAP_PERFMON --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' --boot </dev/null >"$root.log" 2>&1 &
   container=$!
   trap stop EXIT
-  wait_until 300 inside systemctl is-active --quiet multi-user.target
+  expect inside systemctl is-active --quiet multi-user.target
 }
 
 # Runs a command in the container.
@@ -38,31 +41,23 @@ inside() {
     TIERCEL_CA=$ca/ca.pem TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key "$@"
 }
 
-# Runs the commands of docs/install.md that contain this text.
-documented() {
-  inside bash -ec "cd /root; $(awk -v text="$1" '/^```sh/ {block = ""; next} /^```/ && index(block, text) {printf "%s", block; exit}
-    {block = block $0 "\n"}' docs/install.md)"
+# follow CHAPTER [TEXT]: runs the commands of a chapter in the container, which is also the host that `ssh` connects to
+follow() {
+  local commands
+  commands=$(documented "docs/$1.md" test-packages "${2:-}")
+  inside bash -eo pipefail -c "cd /root; ssh() { \"\${@:2}\"; }; $commands"
 }
 
-wait_until() { # wait_until SECONDS COMMAND...
-  local deadline=$((SECONDS + $1))
-  until "${@:2}" >/dev/null 2>&1; do
-    if [ "$SECONDS" -ge "$deadline" ]; then
-      "${@:2}" || true
-      inside journalctl --no-pager --lines 20 --unit 'tiercel-*'
-      fail "no success within $1 s: ${*:2}"
-    fi
-    sleep 1
-  done
-}
+expect() { wait_until 120 "$@" || "$@" || fail "no success within 2 minutes: $*"; }
 
 has_alert() { inside tiercelctl alerts list --rule 'Sensitive file read*' | grep -F "$1"; }
 
 start
 say 'install'
-documented 'tiercel-certs init'
-documented 'apt install ./tiercel-agent'
-wait_until 300 inside tiercelctl agents list
+follow air-gapped
+follow install 'tiercel-certs init'
+follow install 'apt install ./tiercel-agent'
+expect inside tiercelctl agents list
 
 say 'join'
 # Captures only what the systemd of the container starts, not the rest of the machine.
@@ -70,27 +65,45 @@ mkdir "$root/etc/systemd/system/tiercel-agent.service.d"
 cat >"$root/etc/systemd/system/tiercel-agent.service.d/scope.conf" <<END
 [Service]
 Environment=TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$(pgrep -P "$container")
+Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true
 END
 inside systemctl daemon-reload
-inside sh -c 'tiercelctl agents token create | sh'
-wait_until 300 inside sh -c 'tiercelctl agents list | grep -q connected'
-inside systemd-analyze security --threshold=30 tiercel-agent >/dev/null || fail 'the agent is exposed more than 3.0'
-inside systemd-analyze security --threshold=20 tiercel-aggregator >/dev/null || fail 'the aggregator is exposed more than 2.0'
+follow install 'token create'
+expect inside sh -c 'tiercelctl agents list | grep -q connected'
+inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 || fail 'the agent is exposed more than 3.0'
+inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 || fail 'the aggregator is exposed more than 2.0'
 
 say 'detect'
-wait_until 300 inside bash -c '</dev/tcp/127.0.0.1/8765'
-inside systemd-run --quiet --wait cat /etc/shadow
-wait_until 300 has_alert 'cat /etc/shadow'
+expect inside bash -c '</dev/tcp/127.0.0.1/8765'
+inside systemd-run --quiet --wait -p StandardOutput=null cat /etc/shadow
+expect has_alert 'cat /etc/shadow'
+inside test -S /run/falco/falco.sock
+inside systemctl reload tiercel-agent
+follow sizing
 
 say 'upgrade while alerts wait in the spool'
 inside systemctl stop tiercel-aggregator
-inside systemd-run --quiet --wait head -n 1 /etc/shadow
+inside systemd-run --quiet --wait -p StandardOutput=null head -n 1 /etc/shadow
 inside sh -c 'dpkg -i /root/tiercel-agent_*.deb' >/dev/null
 inside systemctl start tiercel-aggregator
-wait_until 300 has_alert 'head -n 1 /etc/shadow'
+expect has_alert 'head -n 1 /etc/shadow'
+
+say 'upgrade the aggregator, back up and restore'
+follow upgrading
+follow backup
+inside tiercelctl findings list | grep 'Sensitive file read'
+inside systemd-run --quiet --wait -p StandardOutput=null tail -n 1 /etc/shadow
+expect has_alert 'tail -n 1 /etc/shadow'
 
 say 'purge'
-inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /etc/tiercel /root/tiercel-ca /etc/systemd/system/tiercel-agent.service.d' >/dev/null
+inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /etc/tiercel /var/backups/tiercel /root/tiercel-ca /etc/systemd/system/tiercel-agent.service.d' >/dev/null
 left=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' -not -path '/proc/*')
 [ -z "$left" ] || fail "files are left: $left"
+
+say 'archives, also without any distribution'
+follow install 'tar -C'
+inside tiercel-agent doctor
+mkdir "$root/empty"
+for archive in target/packages/*-linux-*.tar.gz; do tar -C "$root/empty" -xzf "$archive"; done
+for program in "$root"/empty/usr/bin/*; do chroot "$root/empty" "/usr/bin/${program##*/}" --version; done
 say 'passed'

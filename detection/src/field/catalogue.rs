@@ -178,7 +178,7 @@ fields! {
     FdIsLowerLayer "fd.is_lower_layer": Descriptor Bool "BOOL" None [] "whether the file is in a lower layer of an overlay";
     FdIsServer "fd.is_server": Descriptor Bool "BOOL" None [] "whether the process has the server end";
     FdIsUpperLayer "fd.is_upper_layer": Descriptor Bool "BOOL" None [] "whether the file is in the upper layer of an overlay";
-    FdL4proto "fd.l4proto": Descriptor Text "CHARBUF" None [] "tcp, udp, icmp or raw; <NA> for other sockets";
+    FdL4proto "fd.l4proto": Descriptor Text "CHARBUF" None [] "tcp, udp, icmp or raw; `<NA>` for other sockets";
     FdLip "fd.lip": Descriptor Address "IPADDR" None [] "local address";
     FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM LATE] "host name of the local address";
     FdLnet "fd.lnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the local address is in a network";

@@ -142,7 +142,10 @@ impl Agent {
 fn launch(directory: &Path) -> anyhow::Result<Daemon> {
     let config = directory.join("agent.yaml");
     let config = config.to_str().context("path of the scratch directory is not UTF-8")?;
-    Daemon::start("agent", &binary("tiercel-agent")?, &["run", "--config", config], directory)
+    // `make test-cluster` sets a script that starts the agent with the restrictions of its pod.
+    let program =
+        std::env::var_os("TIERCEL_TEST_AGENT").map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
+    Daemon::start("agent", &program, &["run", "--config", config], directory)
 }
 
 fn config(directory: &Path, status: SocketAddr, setup: &AgentSetup) -> Value {

@@ -1,0 +1,57 @@
+"""Checks the documentation without running it: contents, links, shell syntax, and the commands and options of our programs."""
+
+import functools
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
+COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#)\n]*)", re.M)
+MARKS = ["", "test", "test-packages", "test-images", "test-cluster"]
+
+
+@functools.cache
+def help_of(*command):
+    return subprocess.run([*command, "--help"], capture_output=True, text=True).stdout
+
+
+def command_errors(code):
+    for program, arguments in COMMAND.findall(code.replace("\\\n", "")):
+        command, words = [program], arguments.split()
+        while words and re.fullmatch("[a-z][a-z-]*", words[0]) and "\nCommands:" in help_of(*command):
+            command.append(words.pop(0))
+        if not help_of(*command):
+            yield f"unknown command: {' '.join(command)}"
+        for option in re.findall(r"(?<!\S)--[a-z-]+", arguments):
+            if option not in re.findall("--[a-z-]+", help_of(*command)):
+                yield f"unknown option: {' '.join(command)} {option}"
+
+
+def anchors(file):
+    headings = re.findall("^#+ (.*)", BLOCK.sub("", file.read_text()), re.M)
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+
+def errors(file):
+    for language, mark, code in BLOCK.findall(file.read_text()):
+        if mark not in MARKS:
+            yield f"unknown mark of a block: {mark}"
+        if language == "sh" and subprocess.run(["bash", "-n"], input=code, text=True).returncode:
+            yield f"invalid shell syntax: {code}"
+        yield from command_errors(code)
+    prose = BLOCK.sub("", file.read_text())
+    for code in re.findall("`([^`]+)`", prose):
+        yield from command_errors(" ".join(code.split()))
+    for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", prose):
+        target = file.parent / (path or file.name)
+        if not target.exists() or anchor and anchor not in anchors(target):
+            yield f"broken link: {path}#{anchor}"
+
+
+contents = ROOT / "docs/SUMMARY.md"
+chapters = sorted(set(ROOT.glob("docs/*.md")) - {contents})
+failures = [f"{file.name}: missing in SUMMARY.md" for file in chapters if f"({file.name})" not in contents.read_text()]
+failures += [f"{file.name}: {error}" for file in [*ROOT.glob("*.md"), contents, *chapters] for error in errors(file)]
+sys.exit("\n".join(failures) or None)

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Checks the documentation, builds the book, and runs the code blocks with the mark `test` against an aggregator. They use the
+# default ports, so the script has its own network. TIERCEL_BIN_DIR contains the programs.
+set -euo pipefail
+[ "${1:-}" = isolated ] || exec unshare --map-root-user --net "$0" isolated
+root=$(realpath "$(dirname "$0")/../..")
+source "$root/dev/shell.sh"
+PATH=${TIERCEL_BIN_DIR:-$root/target/debug}:$PATH:$root/.tools/mdbook/bin
+
+start_aggregator() {
+  local ca=$PWD/CA_DIRECTORY
+  ip link set lo up
+  tiercel-certs init --dir "$ca"
+  tiercel-certs issue aggregator one --dir "$ca"
+  tiercel-certs issue client admin --role admin --dir "$ca"
+  cat >aggregator.yaml <<END
+data_dir: $PWD/data
+tls: {ca_file: $ca/ca.pem, cert_file: $ca/aggregator-one.pem, key_file: $ca/aggregator-one.key}
+listen: {ingest: 127.0.0.1:5050, raft: 127.0.0.1:5051}
+route: {receiver: log}
+receivers: [{name: log, stdout: {}}]
+END
+  setpriv --pdeathsig KILL tiercel-aggregator run --config aggregator.yaml --log-level error &
+  export TIERCEL_SERVER=https://localhost:2802 TIERCEL_CA=$ca/ca.pem XDG_CONFIG_HOME=$PWD
+  export TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key
+  wait_until 60 curl --fail http://127.0.0.1:2801/readyz
+}
+
+# The files that the chapters expect a reader to have.
+create_files() {
+  cp "$root/detection/rules/00-lists-macros.yaml" falco_rules.yaml
+  cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
+  cp "$root/loadtest/tests/import/falcosidekick.yaml" config.yaml
+  cp "$root/loadtest/tests/import/alertmanager.yml" .
+  cp "$root/dev/demo/demo.tcap" work.tcap
+}
+
+scratch=$(mktemp -d)
+trap 'jobs -p | xargs -r kill; wait; rm -rf "$scratch"' EXIT
+cd "$scratch"
+python3 "$root/dev/docs/check.py"
+if command -v mdbook >/dev/null; then mdbook build "$root/docs" --dest-dir "$scratch/book"; else echo 'SKIPPED: no mdbook'; fi
+start_aggregator
+create_files
+mapfile -t chapters < <(grep -lx '```sh test' "$root"/docs/*.md)
+for chapter in "${chapters[@]}"; do
+  step "$chapter"
+  # Without the one-time links that some commands print.
+  run_documented "$chapter" test | sed '/#link=/d'
+done

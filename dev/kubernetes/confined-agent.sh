@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Replaces tiercel-agent in tests: runs it in a copy of the container that Kubernetes has created, whose OCI configuration is in
+# the file AGENT_CONTAINER. Image, capabilities, seccomp filter, mounts and masked paths are the same. It has the network of the
+# test, and also sees its files.
+set -euo pipefail
+root=$(realpath "$(dirname "$0")/../..")
+bundle=$(mktemp -d "$AGENT_CONTAINER.XXXXXX")
+rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/../shared/data}") || rules=$root
+jq --arg sources "$root" --arg rules "$rules" '
+  .process.args = ["tiercel-agent"] + $ARGS.positional
+  | .process.env |= map(select(startswith("TIERCEL_") | not))
+  | .linux.namespaces = [{type: "mount"}]
+  | del(.linux.cgroupsPath)
+  | .mounts += ([$sources, $rules, "/tmp"] | map({source: ., destination: ., type: "bind", options: ["bind"]}))
+' --args -- "$@" <"$AGENT_CONTAINER" >"$bundle/config.json"
+exec nsenter --mount --target "$CONTAINERD_PID" runc run --bundle "$bundle" "${bundle##*/}"
