@@ -7,23 +7,22 @@ use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use anyhow::Context as _;
-use tiercel_detection::event::KindSet;
 use tiercel_detection::{OutputContext, RuleSet};
 use tokio::runtime;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use crate::capture::actor::{CaptureActor, StopCapture};
 use crate::capture::{self, KernelOptions, SharedCapabilities};
 use crate::clock::now;
-use crate::config::{CaptureSource, Config, DEFAULT_PATH, RulesConfig, UplinkConfig};
+use crate::config::{CaptureSource, Config, DEFAULT_PATH, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor, Finish, InternalAlert, RuleSubscribers};
-use crate::detect::{Detector, LoadedRules, Reloader, RulesState, default_threads, one_line, rules};
+use crate::detect::{Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
 use crate::input::{Input, kernel_options};
 use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
 use crate::outputs::Outputs;
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
-use crate::self_protection::{FileWatch, Monitor, MonitorOptions, privileges};
+use crate::self_protection::{FileWatch, Monitor, MonitorOptions, RuleWriters, privileges};
 use crate::shutdown::{self, Failure, GRACE_PERIOD, ShutdownReport, ShutdownSignal, Stop};
 use crate::status::{self, Check, PROGRESS_TIMEOUT, Progress, Readiness, Server, Status};
 use crate::uplink::{self, ConnectionState, Fallback, SpoolOptions, UplinkHandle, UplinkMetrics};
@@ -48,6 +47,7 @@ pub fn run(config: Config, file: Option<&Path>) -> anyhow::Result<()> {
     shutdown::abort_on_panic();
     // Before the privileges are dropped, and before the first thread is started, which would keep them.
     let files = FileWatch::open(&config, file.unwrap_or(Path::new(DEFAULT_PATH)));
+    let rule_writers = RuleWriters::open();
     capture::raise_locked_memory_limit();
     privileges::restrict(&config)?;
     let runtime = || {
@@ -57,7 +57,7 @@ pub fn run(config: Config, file: Option<&Path>) -> anyhow::Result<()> {
             .build()
             .expect("the kernel grants threads and an epoll instance at the start")
     };
-    System::with_tokio_rt(runtime).block_on(run_stages(config, file, files))
+    System::with_tokio_rt(runtime).block_on(run_stages(config, file, files, rule_writers))
 }
 
 /// What all stages report to.
@@ -77,15 +77,21 @@ impl Supervision {
     }
 }
 
-async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> anyhow::Result<()> {
+async fn run_stages(
+    config: Config,
+    file: Option<&Path>,
+    files: FileWatch,
+    rule_writers: RuleWriters,
+) -> anyhow::Result<()> {
     let started = Instant::now();
     let state_directory = config.state_directory();
     let (mut shutdown_signal, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
     let metrics = metrics::install().context("failed to install the metrics recorder")?;
     let recorded = rules::recorded_by(&config.capture.source);
-    let rules = load_rules(&config.rules, recorded)?;
-    let rules_state = RulesState::new(&rules);
-    let captures_environment = rules::read_environment(&rules.rules);
+    let watch = RuleWatch::new(config.rules.files.clone());
+    let mut loader = RuleLoader::new(config.rules.clone(), recorded, state_directory.clone());
+    let rules = loader.start()?;
+    let rules_state = RulesState::default();
     let input = open_input(&config, &rules.rules)?;
     let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
     let fallback = start_fallback(config.uplink.as_ref())?;
@@ -93,7 +99,8 @@ async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> an
     let uplink = config.uplink.as_ref().map(|uplink| start_uplink(uplink, fallback)).transpose()?;
 
     let mut supervision = Supervision { failure, shutdown_report: Arc::default(), readiness: Readiness::default() };
-    supervision.readiness.add(rules_state.check());
+    let checked_rules = rules_state.clone();
+    supervision.readiness.add(move || checked_rules.check());
     if let Some(uplink) = uplink.clone() {
         let handle = uplink.clone();
         supervision.readiness.add(move || uplink_check(&handle));
@@ -139,6 +146,7 @@ async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> an
                 syscalls: config.self_protection.syscalls,
                 slot: input.self_protection_slot,
                 files,
+                rule_writers,
                 state_directory,
             };
             start_self_protection(options, &input.context, &detect, &capture)
@@ -149,20 +157,21 @@ async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> an
     let reloader = Reloader {
         file: file.map(Path::to_owned),
         keys: config.keys,
-        config: config.rules,
-        recorded,
+        loader,
+        watch,
         context: input.context,
-        state: rules_state,
+        state: rules_state.clone(),
         detect: detect.clone(),
         reopeners,
-        captures_environment,
+        writers: self_protection.clone().map(Addr::recipient),
     };
-    reloader.start()?;
+    reloader.start().await?;
     let status = Status {
         readiness: supervision.readiness,
         metrics,
         engine_name: input.engine_name,
         refresh: refresh(uplink.clone()),
+        rules: Some(Box::new(move || rules_state.to_json())),
     };
     let server = status::serve(config.webserver_listen, status)?;
     capture::release_free();
@@ -183,23 +192,6 @@ async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> an
         Stop::Signal(_) => Ok(()),
         Stop::Failure(reason) => Err(anyhow::anyhow!(reason)),
     }
-}
-
-/// Loads the rules. An invalid rule is logged and disabled.
-fn load_rules(config: &RulesConfig, recorded: Option<KindSet>) -> anyhow::Result<LoadedRules> {
-    let loaded = rules::load_for(config, recorded)?;
-    for diagnostic in loaded.report.errors() {
-        error!(error = one_line(diagnostic), "disabled invalid rule");
-    }
-    for diagnostic in loaded.report.warnings() {
-        warn!(warning = one_line(diagnostic), "rule has a warning");
-    }
-    let enabled = loaded.report.rules_enabled;
-    info!(enabled, loaded = loaded.report.rules_loaded, files = loaded.digests.len(), "loaded rules");
-    if enabled == 0 {
-        error!("no rule is enabled: nothing will be detected");
-    }
-    Ok(loaded)
 }
 
 fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {

@@ -11,7 +11,6 @@ use tracing::{error, info, warn};
 use crate::capture::{
     CapabilityMatrix, HookState, KernelOptions, KernelSource, RequiredSyscalls, SelfProtectionSlot, Source,
 };
-use crate::detect::rules::read_environment;
 use crate::enrich::{self, ContainerOptions, Enricher, LinuxHost, Lookups, OnDemandState};
 use crate::recording::Recording;
 
@@ -49,7 +48,8 @@ impl Input {
         let mut source = KernelSource::open(&unfiltered)?;
         log_hooks(source.capabilities());
         let runtimes = Lookups::start(containers.clone()).context("failed to start container metadata lookups")?;
-        let host = if options.capture_environment { LinuxHost::new() } else { LinuxHost::without_environments() };
+        let host =
+            if options.syscalls.has_environment() { LinuxHost::new() } else { LinuxHost::without_environments() };
         let mut host = host.with_runtimes(runtimes).with_process_iter(source.take_process_iter());
         let snapshot = host.snapshot().context("failed to read the processes of this host")?;
         info!(processes = snapshot.processes.len(), "read running processes");
@@ -99,11 +99,7 @@ impl Input {
 
 /// Returns the options for capturing what the rules need.
 pub fn kernel_options(rules: &RuleSet) -> KernelOptions {
-    KernelOptions {
-        syscalls: RequiredSyscalls::for_rules(rules),
-        capture_environment: read_environment(rules),
-        ..KernelOptions::default()
-    }
+    KernelOptions { syscalls: RequiredSyscalls::for_rules(rules), ..KernelOptions::default() }
 }
 
 fn log_hooks(capabilities: &CapabilityMatrix) {

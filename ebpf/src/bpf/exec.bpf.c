@@ -120,9 +120,12 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 	struct mm_struct *mm = BPF_CORE_READ(task, mm);
 	u64 arguments = BPF_CORE_READ(mm, arg_start), arguments_end = BPF_CORE_READ(mm, arg_end);
 	u64 environment = BPF_CORE_READ(mm, env_start), environment_end = BPF_CORE_READ(mm, env_end);
+	u32 zero = 0;
+	u16 *is_needed;
 
 	record->arguments = span_of(append_user_bytes(arguments, arguments_end - arguments));
-	if (config_environment)
+	is_needed = bpf_map_lookup_elem(&with_environment, &zero);
+	if (is_needed && *is_needed)
 		record->environment = span_of(append_user_bytes(environment, environment_end - environment));
 }
 

@@ -6,7 +6,6 @@
 
 /* Set before the object is loaded, constant afterwards. */
 const volatile u32 config_own_pid = 0;
-const volatile u32 config_environment = 0;
 /* Pending bytes in a ring at which the reader is woken; 0 never wakes it. */
 const volatile u32 config_wake_bytes = 0;
 /* Only tasks in this cgroup-v2 directory or below; 0 for all tasks. */
@@ -137,6 +136,14 @@ struct {
 	__type(key, u32);
 	__type(value, u16);
 } socketcalls SEC(".maps");
+
+/* 1 while a rule reads the environment of processes. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, u32);
+	__type(value, u16);
+} with_environment SEC(".maps");
 
 /*
  * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and is counted as

@@ -27,6 +27,7 @@ pub(super) struct BpfMaps {
     /// Index of the first filter in [`FilterMaps`].
     first_filter: u16,
     socketcalls: Array<MapData, u16>,
+    with_environment: Array<MapData, u16>,
     ring_operations: Array<MapData, u16>,
     scope_tree: HashMap<MapData, u32, u8>,
     counters: PerCpuArray<MapData, MapValue<ClassCounters>>,
@@ -43,6 +44,7 @@ impl BpfMaps {
             calls: take(programs, "calls", Array::try_from)?,
             first_filter: 0,
             socketcalls: take(programs, "socketcalls", Array::try_from)?,
+            with_environment: take(programs, "with_environment", Array::try_from)?,
             ring_operations: take(programs, "ring_operations", Array::try_from)?,
             scope_tree: take(programs, "scope_tree", HashMap::try_from)?,
             counters: take(programs, "counters", PerCpuArray::try_from)?,
@@ -77,6 +79,8 @@ impl BpfMaps {
         changed += write_numbers(&mut self.socketcalls, required.socketcalls()).map_err(failed("socketcalls"))?;
         changed +=
             write_numbers(&mut self.ring_operations, required.ring_operations()).map_err(failed("ring_operations"))?;
+        let with_environment = [u16::from(required.has_environment())];
+        changed += write_numbers(&mut self.with_environment, with_environment).map_err(failed("with_environment"))?;
         Ok(changed)
     }
 

@@ -28,9 +28,10 @@ const CGROUP_BURST_EVENTS: u64 = 1_000;
 
 /// Maps that the agent writes while the programs run; all others are frozen. They depend on the rules, and
 /// [`Source::verify_hooks`] compares them with the values that the agent has written.
-const WRITABLE_MAPS: [&str; 8] = [
+const WRITABLE_MAPS: [&str; 9] = [
     "calls",
     "socketcalls",
+    "with_environment",
     "ring_operations",
     "value_filters",
     "path_trigrams",
@@ -56,8 +57,6 @@ pub struct KernelOptions {
     pub syscalls: RequiredSyscalls,
     /// Filter system calls in the kernel that no rule can match.
     pub kernel_filtering: bool,
-    /// Capture the environment variables of executed programs.
-    pub capture_environment: bool,
     /// Processes to capture. The agent itself is always excluded.
     pub scope: Scope,
     /// Program types that may be used.
@@ -78,7 +77,6 @@ impl Default for KernelOptions {
             cgroup_rate_limit: CGROUP_RATE_LIMIT_DEFAULT,
             syscalls: RequiredSyscalls::state(),
             kernel_filtering: true,
-            capture_environment: false,
             scope: Scope::Host,
             attachment: Attachment::Best,
             self_protection: false,
@@ -281,7 +279,6 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 fn load(options: &KernelOptions, cgroup: CgroupScope, btf: &Btf) -> Result<Ebpf, OpenError> {
     let bulk_bytes = options.ring_buffer_size.clamp(RING_BYTES_MIN, RING_BYTES_MAX).next_power_of_two();
     let own_pid = std::process::id();
-    let environment = u32::from(options.capture_environment);
     let tree = u32::from(matches!(options.scope, Scope::ProcessTree(_)));
     let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
     let wake_bytes = options.wake_bytes.min(bulk_bytes / 8);
@@ -293,7 +290,6 @@ fn load(options: &KernelOptions, cgroup: CgroupScope, btf: &Btf) -> Result<Ebpf,
     EbpfLoader::new()
         .btf(Some(btf))
         .override_global("config_own_pid", &own_pid, true)
-        .override_global("config_environment", &environment, true)
         .override_global("config_wake_bytes", &wake_bytes, true)
         .override_global("config_host_mounts", &host_mounts, true)
         .override_global("config_process_bytes", &process_bytes, true)

@@ -50,7 +50,7 @@ pub(crate) use namespaces::{host_namespaces, namespaces};
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use scope::{Scope, ScopeError};
 pub(crate) use self_protection::SelfProtectionSlot;
-pub use syscall::RequiredSyscalls;
+pub use syscall::{RequiredSyscalls, reads_environment};
 
 /// Returns kernel events in the order of their timestamps.
 pub trait Source: Send {

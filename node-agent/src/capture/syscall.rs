@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tiercel_detection::RuleSet;
 use tiercel_detection::event::{EventKind, KindSet, kinds};
+use tiercel_detection::field::FieldId;
 use tiercel_ebpf::abi::{
     self, CALLS_MAX, CLASS_BULK, CLASS_CRITICAL, CLASS_NORMAL, CLASS_PROCESS, COMPAT_NONE, COMPAT_SOCKETCALL, CallPlan,
     CallRow, DIRECTORY_CURRENT as CURRENT, RING_OPERATIONS_MAX, SOCKETCALLS_MAX,
@@ -396,6 +397,8 @@ pub struct RequiredSyscalls {
     numbers: [u64; (CALLS_MAX / 64) as usize],
     /// Whether path arguments are compared between start and end.
     compared: bool,
+    /// Whether exec events contain the environment.
+    environment: bool,
     /// Filters for system calls that no rule can match.
     filters: Arc<SyscallFilters>,
 }
@@ -428,7 +431,18 @@ impl RequiredSyscalls {
         // System calls for path comparison or the process table must not be filtered.
         let filtered = calls.calls().filter(|call| !(call.state || calls.compared && call.is_compared()));
         let filters = Arc::new(SyscallFilters::new(filtered, rules));
-        Self { filters, ..calls }
+        Self { filters, environment: reads_environment(rules), ..calls }
+    }
+
+    /// Sets whether exec events contain the environment.
+    #[must_use]
+    pub fn with_environment(self, environment: bool) -> Self {
+        Self { environment, ..self }
+    }
+
+    /// Returns whether exec events contain the environment.
+    pub fn has_environment(&self) -> bool {
+        self.environment
     }
 
     /// Returns the same system calls without filters.
@@ -447,7 +461,7 @@ impl RequiredSyscalls {
         for call in CALLS.iter().filter(|call| is_required(call)) {
             numbers[usize::from(call.number) / 64] |= 1 << (call.number % 64);
         }
-        Self { numbers, compared: false, filters: Arc::default() }
+        Self { numbers, compared: false, environment: false, filters: Arc::default() }
     }
 
     /// Returns whether path arguments are compared between start and end.
@@ -511,6 +525,17 @@ impl RequiredSyscalls {
     fn calls(&self) -> impl Iterator<Item = &'static Call> {
         CALLS.iter().filter(|call| self.contains(call.number))
     }
+}
+
+/// Returns whether a rule reads the environment of processes. It is captured only then, because it adds up to 4 KiB to each
+/// exec event.
+pub fn reads_environment(rules: &RuleSet) -> bool {
+    let has_argument = |text: &str| text.contains("arg.env") || text.contains("arg[env]");
+    rules.reads(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))
+        || rules
+            .rules()
+            .iter()
+            .any(|rule| rule.enabled && (has_argument(&rule.condition) || has_argument(&rule.output)))
 }
 
 #[cfg(test)]

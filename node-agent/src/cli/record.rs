@@ -63,7 +63,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     let recorder = Recorder {
         ring_buffer_size,
         scope: arguments.scope(&config),
-        environment: arguments.environment || rules.iter().any(rules::read_environment),
+        environment: arguments.environment || rules.iter().any(tiercel_agent::capture::reads_environment),
         paths: rules.iter().flat_map(RuleSet::literal_paths).collect(),
         bytes_max: arguments.max_size.0,
     };

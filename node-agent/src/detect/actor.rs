@@ -73,7 +73,7 @@ impl AlertForwarder {
     }
 
     fn set_rules(&mut self, rules: &LoadedRules) {
-        self.report.rules_sha256 = rules.sha256();
+        self.report.rules_sha256 = rules.sha256.clone();
         self.report.rules = rules.description();
     }
 }

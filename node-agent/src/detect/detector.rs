@@ -10,7 +10,7 @@ use tiercel_detection::{Alert, OutputContext, RuleSet};
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{PendingCounts, PendingEvents};
-use crate::capture::{KernelEvent, RequiredSyscalls};
+use crate::capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use crate::enrich::Enricher;
 
 /// How often delayed events are checked if no other event arrives.
@@ -181,6 +181,7 @@ impl Detector {
 /// Configures enrichment for what the rules read.
 fn prepare(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_event_kinds(rules.required_kinds());
+    enricher.set_environment_use(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
     let reads_on_demand = rules.reads(|field| field.field().flags.has(FieldFlags::LATE));
     enricher.set_host_state_use(reads_on_demand, rules.host_names());

@@ -1,26 +1,53 @@
-//! Reloads the rules on SIGHUP and when their files change; reopens output files on SIGUSR1.
+//! Reloads the rules on SIGHUP and when their files change, and reports each change; reopens output files on SIGUSR1.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use actix::Addr;
+use actix::{Addr, Message, Recipient};
 use anyhow::Context as _;
 use tiercel_config::{ConfigErrors, KeyHashes};
-use tiercel_detection::OutputContext;
-use tiercel_detection::event::KindSet;
+use tiercel_detection::alert::FieldValue;
+use tiercel_detection::event::Text;
+use tiercel_detection::{OutputContext, Priority};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{debug, error, info, warn};
 
 use super::actor::{DetectActor, InternalAlert, ReplaceRules};
-use super::reload::{ReloadDecision, decide, one_line};
-use super::rules;
+use super::inventory::CHANGE_KINDS;
+use super::loader::{Outcome, RuleLoader};
+use super::rules::with_contents;
 use super::state::RulesState;
 use super::watch::RuleWatch;
 use crate::capture::release_free;
 use crate::clock::now;
-use crate::config::{Config, RulesConfig};
+use crate::config::Config;
+use crate::internal_alert::{self, number, text};
 use crate::metrics::counter_with;
 use crate::outputs::Reopener;
+
+const CHANGED: &str = "Tiercel internal: rules changed";
+const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
+const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
+
+/// Errors in an alert. The log contains all of them.
+const ERRORS_IN_ALERT_MAX: usize = 5;
+
+/// How long a reload waits for self-protection, which an attacker can keep busy.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the process that has changed a rule file last since the previous message, and sets the files to watch.
+#[derive(Debug, Message)]
+#[rtype(result = "Option<RuleWriter>")]
+pub struct TakeRuleWriter(pub Vec<PathBuf>);
+
+/// A process that has changed a rule file.
+#[derive(Debug)]
+pub struct RuleWriter {
+    /// The process in words.
+    pub description: String,
+    /// The process as alert fields.
+    pub fields: Vec<(Text, FieldValue)>,
+}
 
 /// Reloads the rules.
 #[derive(Debug)]
@@ -29,55 +56,58 @@ pub struct Reloader {
     pub file: Option<PathBuf>,
     /// The configuration at the start.
     pub keys: KeyHashes,
-    /// Which rules to load.
-    pub config: RulesConfig,
-    /// The events that the source records; `None` for capture files.
-    pub recorded: Option<KindSet>,
-    /// The context of alerts about failed reloads.
+    /// Has loaded the first rules.
+    pub loader: RuleLoader,
+    /// Watches the files since before the first load.
+    pub watch: RuleWatch,
+    /// The context of alerts.
     pub context: OutputContext,
-    /// The loaded rules.
-    pub state: Arc<RulesState>,
-    /// Receives the new rules.
+    /// Receives the status after each load.
+    pub state: RulesState,
+    /// Receives the new rules and the alerts.
     pub detect: Addr<DetectActor>,
+    /// Self-protection, if it runs.
+    pub writers: Option<Recipient<TakeRuleWriter>>,
     /// The output files to reopen on SIGUSR1.
     pub reopeners: Vec<Reopener>,
-    /// Whether the environment of processes is captured. This cannot change until the agent restarts.
-    pub captures_environment: bool,
 }
 
 impl Reloader {
-    /// Starts waiting for SIGHUP, SIGUSR1 and, if configured, for changes of the files.
+    /// Reports the first load. Then starts waiting for SIGHUP, SIGUSR1 and, if configured, for changes of the files.
     ///
     /// # Errors
-    /// If a signal handler cannot be registered or the files cannot be watched.
-    pub fn start(self) -> anyhow::Result<()> {
+    /// If a signal handler cannot be registered or a thread cannot be started.
+    pub async fn start(mut self) -> anyhow::Result<()> {
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
         let user = signal(SignalKind::user_defined1()).context("failed to register a handler for SIGUSR1")?;
-        let watch = if self.config.watch && !self.config.files.is_empty() {
-            Some(RuleWatch::start(&self.config.files).context("failed to watch the rule files")?)
-        } else {
-            None
-        };
-        actix_rt::spawn(self.run(hangup, user, watch));
+        // The counters exist from the start, so that the first failure is visible as an increase.
+        ["loaded", "failed"].into_iter().for_each(|result| count_reload(result, 0));
+        CHANGE_KINDS.into_iter().for_each(|kind| count_changes(kind, 0));
+        let writer = self.take_writer().await;
+        let is_complete = self.loader.status().active_errors.is_empty();
+        let consequence = if is_complete { "The last valid files are active." } else { "Rules are missing." };
+        self.report_errors(LOAD_FAILED, consequence).await;
+        self.report_load("start", writer).await;
+        // Reading and compiling rules blocks, so the reloader has its own thread.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        std::thread::Builder::new().name("rules".to_owned()).spawn(move || runtime.block_on(self.run(hangup, user)))?;
         Ok(())
     }
 
-    async fn run(self, mut hangup: Signal, mut user: Signal, mut watch: Option<RuleWatch>) {
-        // The counters exist from the start, so that the first failure is visible as an increase.
-        ["loaded", "failed"].into_iter().for_each(|result| count_reload(result, 0));
-        if watch.is_some() {
-            // The files may have changed between the first load and the start of the watch.
-            self.reload("start").await;
-        }
+    async fn run(mut self, mut hangup: Signal, mut user: Signal) {
+        let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
         loop {
             tokio::select! {
                 Some(()) = hangup.recv() => {
                     self.check_configuration();
                     self.reload("SIGHUP").await;
                 }
-                true = RuleWatch::next(&mut watch) => self.reload("files changed").await,
+                () = tokio::time::sleep(RuleWatch::INTERVAL), if watches => {}
                 Some(()) = user.recv() => self.reopeners.iter().for_each(Reopener::reopen),
                 else => return,
+            }
+            if watches && self.watch.take_change(Instant::now()) {
+                self.reload("files changed").await;
             }
         }
     }
@@ -100,41 +130,76 @@ impl Reloader {
         }
     }
 
-    async fn reload(&self, reason: &'static str) {
-        let config = self.config.clone();
-        let recorded = self.recorded;
-        let current = self.state.digests();
-        let context = self.context.clone();
-        let decision = tokio::task::spawn_blocking(move || decide(&config, recorded, &current, &context, now())).await;
-        let sent = match decision.expect("a panic ends the process") {
-            ReloadDecision::Unchanged => {
-                debug!(reason, "rule files have not changed");
-                Ok(())
-            }
-            ReloadDecision::Loaded(loaded) => {
-                info!(reason, enabled = loaded.report.rules_enabled, "reloaded rules");
+    async fn reload(&mut self, trigger: &'static str) {
+        let writer = self.take_writer().await;
+        match self.loader.reload() {
+            Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
+            Outcome::Loaded(loaded) => {
+                if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
+                    return error!(%error, "failed to send new rules to detection");
+                }
                 count_reload("loaded", 1);
-                for diagnostic in loaded.report.warnings() {
-                    warn!(warning = one_line(diagnostic), "rule has a warning");
-                }
-                if rules::read_environment(&loaded.rules) && !self.captures_environment {
-                    warn!(
-                        "new rules read the environment of processes, which is captured only after a restart of the agent"
-                    );
-                }
-                self.state.replace(&loaded);
-                self.detect.send(ReplaceRules(loaded)).await
+                self.report_load(trigger, writer).await;
             }
-            ReloadDecision::Failed(alert) => {
+            Outcome::Failed => {
                 count_reload("failed", 1);
-                self.detect.send(InternalAlert(alert)).await
+                self.report_errors(RELOAD_FAILED, "The previous rules stay active.").await;
             }
-        };
-        match sent {
-            Ok(()) => release_free(),
-            Err(error) => error!(%error, "failed to send the result of a reload to detection"),
+        }
+        self.state.replace(self.loader.status());
+        release_free();
+    }
+
+    async fn take_writer(&self) -> Option<RuleWriter> {
+        let paths = with_contents(&self.loader.config().files);
+        self.writers.as_ref()?.send(TakeRuleWriter(paths)).timeout(WRITER_TIMEOUT).await.ok()?
+    }
+
+    /// Reports the errors in the files, if there are any.
+    async fn report_errors(&self, rule: &str, consequence: &str) {
+        let errors: Vec<&str> = self.loader.status().errors.values().flatten().map(String::as_str).collect();
+        if errors.is_empty() {
+            return;
+        }
+        errors.iter().for_each(|error| error!(error, consequence, "failed to load rules"));
+        let reason = errors[..errors.len().min(ERRORS_IN_ALERT_MAX)].join("; ");
+        let fields = vec![number("errors", errors.len() as u64), text("reason", &reason)];
+        self.alert(rule, Priority::Critical, consequence, fields).await;
+    }
+
+    /// Reports and saves the rules that have become active.
+    async fn report_load(&mut self, trigger: &'static str, writer: Option<RuleWriter>) {
+        let status = self.loader.status();
+        self.state.replace(status);
+        info!(trigger, enabled = status.enabled, files = status.files.len(), "loaded rules");
+        if status.enabled == 0 {
+            error!("no rule is enabled: nothing will be detected");
+        }
+        if let Some(changes) = self.loader.take_changes() {
+            changes.lists().for_each(|(kind, names)| count_changes(kind, names.len() as u64));
+            let mut message = format!("Rules: {}.", changes.summary());
+            let mut fields = changes.fields();
+            fields.push(text("trigger", trigger));
+            if let Some(writer) = writer {
+                message = format!("{message} The last change of a file was by {}.", writer.description);
+                fields.extend(writer.fields);
+            }
+            self.alert(CHANGED, changes.priority(), &message, fields).await;
+        }
+        self.loader.save();
+    }
+
+    async fn alert(&self, rule: &str, priority: Priority, message: &str, fields: Vec<(Text, FieldValue)>) {
+        let alert = internal_alert::alert(&self.context, rule, priority, &format!("{rule}. {message}"), fields, now());
+        if let Err(error) = self.detect.send(InternalAlert(Box::new(alert))).await {
+            error!(%error, rule, "failed to send an alert to detection");
         }
     }
+}
+
+fn count_changes(kind: &'static str, rules: u64) {
+    let labels = [("kind", kind)];
+    counter_with("tiercel_agent_rule_changes_total", "Changes of single rules, by kind.", &labels).increment(rules);
 }
 
 fn count_reload(result: &'static str, times: u64) {

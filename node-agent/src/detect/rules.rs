@@ -11,7 +11,8 @@ use flate2::write::GzEncoder;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tiercel_detection::event::KindSet;
-use tiercel_detection::{LoadOptions, LoadReport, RuleFile, RuleSet};
+use tiercel_detection::rule::Diagnostic;
+use tiercel_detection::{LoadOptions, LoadReport, Matching, Priority, RuleFile, RuleSet};
 
 use super::builtin;
 use crate::capture::syscall::recorded_kinds;
@@ -29,15 +30,11 @@ pub struct LoadedRules {
     pub report: LoadReport,
     /// The digests of the files.
     pub digests: Vec<FileDigest>,
+    /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
+    pub sha256: String,
 }
 
 impl LoadedRules {
-    /// Returns a digest of all files. The cluster uses it to compare the rules of the nodes.
-    pub fn sha256(&self) -> String {
-        let lines: Vec<_> = self.digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
-        sha256(lines.concat().as_bytes())
-    }
-
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
         let mut document = self.rules.describe(None);
@@ -85,7 +82,9 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load_for(config: &RulesConfig, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
-    Ok(compile(&read_configured(config)?, config, recorded))
+    let mut files = builtin_files(config);
+    files.extend(read(&config.files)?);
+    Ok(compile(&files, config, recorded))
 }
 
 /// Returns the events that the source records; `None` for capture files.
@@ -96,18 +95,13 @@ pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
     }
 }
 
-/// Returns the default rules if they are configured, and reads the configured files.
-///
-/// # Errors
-/// If a file or directory cannot be read.
-pub(super) fn read_configured(config: &RulesConfig) -> Result<Vec<RuleFile>, ReadError> {
-    let mut files = match (config.builtin || config.files.is_empty(), config.with_audit) {
+/// Returns the default rules if they are configured.
+pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
+    match (config.builtin || config.files.is_empty(), config.with_audit) {
         (true, false) => builtin::files(),
         (true, true) => builtin::with_audit(),
         (false, _) => Vec::new(),
-    };
-    files.extend(read(&config.files)?);
-    Ok(files)
+    }
 }
 
 /// Loads rules from the text of files.
@@ -119,7 +113,11 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
         ..LoadOptions::default()
     };
     let (rules, report) = RuleSet::load(files, &options);
-    LoadedRules { rules, report, digests: digests(files) }
+    let digests = digests(files);
+    let mut lines: Vec<_> = digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
+    lines.extend((config.minimum_priority != Priority::Debug).then(|| config.minimum_priority.name().to_owned()));
+    lines.extend((config.matching == Matching::All).then(|| "all".to_owned()));
+    LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()) }
 }
 
 /// Returns the digests of the files.
@@ -127,25 +125,38 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
     files.iter().map(|file| FileDigest { name: file.name.clone(), sha256: sha256(file.text.as_bytes()) }).collect()
 }
 
-/// Returns whether a rule reads the environment of processes. It is captured only then, because it adds up to 4 KiB to each
-/// exec event.
-pub fn read_environment(rules: &RuleSet) -> bool {
-    let names = |text: &str| ["proc.env", "proc.aenv"].iter().any(|field| text.contains(field));
-    rules.rules().iter().any(|rule| rule.enabled && (names(&rule.condition) || names(&rule.output)))
-}
-
 /// Reads files. A directory stands for its `*.yaml` and `*.yml` files in alphabetical order.
 ///
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let mut files = Vec::new();
-    for path in paths {
-        for file in expand(path)? {
-            files.push(RuleFile { name: file.display().to_string(), text: read_text(&file)? });
-        }
-    }
-    Ok(files)
+    read_each(paths).into_iter().collect()
+}
+
+/// Reads files as [`read`] does, but continues after an error.
+pub(super) fn read_each(paths: &[PathBuf]) -> Vec<Result<RuleFile, ReadError>> {
+    let read_file = |file: &PathBuf| Ok(RuleFile { name: file.display().to_string(), text: read_text(file)? });
+    let read_path = |path: &PathBuf| match expand(path) {
+        Ok(files) => files.iter().map(read_file).collect(),
+        Err(error) => vec![Err(error)],
+    };
+    paths.iter().flat_map(read_path).collect()
+}
+
+/// Returns the paths, and the rule files in those that are directories.
+pub(super) fn with_contents(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let contents = paths.iter().filter(|path| path.is_dir()).flat_map(|path| expand(path).unwrap_or_default());
+    paths.iter().cloned().chain(contents).collect()
+}
+
+/// Formats a diagnostic as one line with its position.
+pub(super) fn one_line(diagnostic: &Diagnostic) -> String {
+    let location = diagnostic.locations.last().map(|location| {
+        let position = &location.position;
+        format!("{}:{}:{}: {} ", position.file, position.line, position.column, location.item_name)
+    });
+    let hint = diagnostic.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+    format!("{}{}: {}{hint}", location.unwrap_or_default(), diagnostic.code.name(), diagnostic.message)
 }
 
 fn expand(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
@@ -175,7 +186,8 @@ fn read_text(path: &Path) -> Result<String, ReadError> {
     fs::read_to_string(path).map_err(failed)
 }
 
-fn sha256(bytes: &[u8]) -> String {
+/// Returns the SHA-256 in hexadecimal.
+pub(super) fn sha256(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(64);
     for byte in Sha256::digest(bytes) {
         write!(text, "{byte:02x}").expect("writing to a string does not fail");
@@ -213,7 +225,7 @@ mod tests {
             );
             let (rules, report) = RuleSet::load(&[RuleFile { name: "r.yaml".into(), text }], &LoadOptions::default());
             assert!(report.is_ok(), "{report}");
-            read_environment(&rules)
+            crate::capture::reads_environment(&rules)
         };
         assert!(check(true));
         assert!(!check(false));

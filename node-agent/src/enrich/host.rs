@@ -163,6 +163,11 @@ pub trait Host: Send + std::fmt::Debug {
     /// Returns a process for which no exec or fork event was captured.
     fn process(&mut self, pid: u32) -> Option<ScannedProcess>;
 
+    /// Sets whether [`Host::process`] reads the environment. Returns whether this has changed.
+    fn set_environment_use(&mut self, _is_used: bool) -> bool {
+        false
+    }
+
     /// Lists the running processes; `None` during a replay.
     fn running(&mut self) -> Option<RunningProcesses> {
         None

@@ -80,6 +80,10 @@ impl Host for LinuxHost {
         scan::one(pid, !self.without_environments)
     }
 
+    fn set_environment_use(&mut self, is_used: bool) -> bool {
+        std::mem::replace(&mut self.without_environments, !is_used) == is_used
+    }
+
     fn running(&mut self) -> Option<RunningProcesses> {
         let from_ns = boot_ns();
         let listed = self.process_iter.as_mut().and_then(|processes| {

@@ -45,8 +45,7 @@ impl Recorder {
     pub fn record(self, file: &Path, mut is_finished: impl FnMut() -> bool) -> anyhow::Result<Summary> {
         let options = KernelOptions {
             ring_buffer_size: self.ring_buffer_size,
-            syscalls: RequiredSyscalls::all(),
-            capture_environment: self.environment,
+            syscalls: RequiredSyscalls::all().with_environment(self.environment),
             scope: self.scope.clone(),
             ..KernelOptions::default()
         };

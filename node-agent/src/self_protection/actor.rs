@@ -18,6 +18,7 @@ use super::repair;
 use crate::capture::actor::{VerifyHooks, register};
 use crate::clock::now;
 use crate::detect::actor::InternalAlert;
+use crate::detect::{RuleWriter, TakeRuleWriter};
 use crate::metrics::counter;
 use crate::status::HEARTBEAT;
 
@@ -156,6 +157,14 @@ impl Handler<Wake> for SelfProtectionActor {
 
     fn handle(&mut self, _: Wake, _: &mut Self::Context) {
         self.read_events();
+    }
+}
+
+impl Handler<TakeRuleWriter> for SelfProtectionActor {
+    type Result = Option<RuleWriter>;
+
+    fn handle(&mut self, TakeRuleWriter(paths): TakeRuleWriter, _: &mut Self::Context) -> Self::Result {
+        self.monitor.take_rule_writer(&paths)
     }
 }
 

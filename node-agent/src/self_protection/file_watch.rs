@@ -16,7 +16,7 @@ use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags}
 use crate::config::Config;
 
 /// Size of the read buffer: some hundred events.
-const READ_BYTES: usize = 16 << 10;
+pub(super) const READ_BYTES: usize = 16 << 10;
 
 /// Size of `struct fanotify_event_metadata`.
 const EVENT_BYTES: usize = 24;
@@ -187,14 +187,14 @@ fn verb(mask: MaskFlags) -> &'static str {
 
 /// An event with the name of the file.
 #[derive(Debug, PartialEq, Eq)]
-struct Event<'a> {
+pub(super) struct Event<'a> {
     mask: MaskFlags,
-    pid: u32,
+    pub(super) pid: u32,
     name: Option<&'a OsStr>,
 }
 
 /// Parses the events in a buffer, as described in fanotify(7).
-fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
+pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
     std::iter::from_fn(move || {
         let length = number(bytes, 0, 4)?;
         let event = bytes.get(..length).filter(|event| event.len() >= EVENT_BYTES)?;

@@ -8,7 +8,9 @@ mod monitor;
 mod offending_process;
 pub mod privileges;
 mod repair;
+mod rule_writers;
 mod run_marker;
 
 pub use file_watch::FileWatch;
 pub use monitor::{Monitor, MonitorOptions};
+pub use rule_writers::RuleWriters;

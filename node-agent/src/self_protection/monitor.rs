@@ -13,10 +13,12 @@ use super::file_watch::{Change, FileWatch};
 use super::incident::{Incident, TamperAction};
 use super::incident_log::IncidentLog;
 use super::offending_process::OffendingProcess;
+use super::rule_writers::RuleWriters;
 use super::run_marker::RunMarker;
 use crate::capture::self_protection::{SelfProtection, SelfProtectionError, pinned_signal};
 use crate::capture::{BpfObjects, SelfProtectionSlot};
 use crate::clock::boot_ns;
+use crate::detect::RuleWriter;
 use crate::enrich::LinuxHost;
 use crate::metrics::counter;
 
@@ -32,6 +34,8 @@ pub struct MonitorOptions {
     pub(crate) slot: Option<SelfProtectionSlot>,
     /// The files of the agent.
     pub files: FileWatch,
+    /// Who changes the rule files.
+    pub rule_writers: RuleWriters,
     /// The directory for the run marker. Without it, a killed agent is not detected.
     pub state_directory: Option<PathBuf>,
 }
@@ -41,6 +45,8 @@ pub struct MonitorOptions {
 pub struct Monitor {
     programs: SelfProtection,
     files: FileWatch,
+    rule_writers: RuleWriters,
+    rule_writer: Option<OffendingProcess>,
     log: IncidentLog,
     host: LinuxHost,
     marker: Option<RunMarker>,
@@ -65,6 +71,8 @@ impl Monitor {
         let mut monitor = Self {
             programs: SelfProtection::open(options.syscalls, options.slot)?,
             files: options.files,
+            rule_writers: options.rule_writers,
+            rule_writer: None,
             log: IncidentLog::default(),
             host: LinuxHost::without_environments(),
             marker: None,
@@ -114,6 +122,7 @@ impl Monitor {
                 alerts.extend(self.log.add(incident, context));
             }
         }
+        self.update_rule_writer();
         for change in self.files.changes() {
             let incident = self.file_incident(change, now);
             alerts.extend(self.log.add(incident, context));
@@ -135,11 +144,29 @@ impl Monitor {
 
     /// fanotify returns only a process ID, and a short command has exited by now. So the BPF programs remember the last
     /// program that each process executed.
-    fn file_incident(&mut self, change: Change, now: Timestamp) -> Incident {
-        let executed = self.programs.executed(change.pid);
-        let mut process = executed
-            .map_or_else(|| OffendingProcess::unknown(change.pid), |actor| OffendingProcess::from_kernel(&actor));
+    fn process_with_id(&mut self, pid: u32) -> OffendingProcess {
+        let executed = self.programs.executed(pid);
+        let mut process =
+            executed.map_or_else(|| OffendingProcess::unknown(pid), |actor| OffendingProcess::from_kernel(&actor));
         process.complete(None, &mut self.host);
+        process
+    }
+
+    fn update_rule_writer(&mut self) {
+        if let Some(pid) = self.rule_writers.last() {
+            self.rule_writer = Some(self.process_with_id(pid));
+        }
+    }
+
+    /// Returns the process that has changed a rule file last since the previous call, and watches these paths.
+    pub(super) fn take_rule_writer(&mut self, paths: &[PathBuf]) -> Option<RuleWriter> {
+        self.rule_writers.watch(paths);
+        self.update_rule_writer();
+        self.rule_writer.take().map(|process| RuleWriter { description: process.to_string(), fields: process.fields() })
+    }
+
+    fn file_incident(&mut self, change: Change, now: Timestamp) -> Incident {
+        let process = self.process_with_id(change.pid);
         let action = TamperAction::File { path: change.path, change: change.verb, is_spool: change.is_spool };
         Incident { time: now, action, process, is_denied: false }
     }

@@ -1,4 +1,4 @@
-//! The status server: `/healthz`, `/readyz`, `/versions` and `/metrics`.
+//! The status server: `/healthz`, `/readyz`, `/rules`, `/versions` and `/metrics`.
 
 mod check;
 mod process;

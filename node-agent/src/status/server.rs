@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
-use actix_web::{App, HttpResponse, web};
+use actix_web::{App, HttpRequest, HttpResponse, web};
 use anyhow::Context as _;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_http_server::Settings;
@@ -33,6 +33,8 @@ pub struct Status {
     pub engine_name: &'static str,
     /// Updates metrics before each scrape, so that their sums are consistent.
     pub refresh: Box<dyn Fn() + Send + Sync>,
+    /// Returns the state of the rules.
+    pub rules: Option<Box<dyn Fn() -> serde_json::Value + Send + Sync>>,
 }
 
 impl std::fmt::Debug for Status {
@@ -71,6 +73,7 @@ pub fn serve(listen: SocketAddr, status: Status) -> anyhow::Result<Server> {
             .app_data(status.clone())
             .route("/healthz", web::get().to(healthz))
             .route("/readyz", web::get().to(readyz))
+            .route("/rules", web::get().to(rules))
             .route("/versions", web::get().to(versions))
             .route("/metrics", web::get().to(render_metrics))
     };
@@ -110,6 +113,16 @@ async fn readyz(status: web::Data<Status>) -> HttpResponse {
         HttpResponse::Ok().json(body)
     } else {
         HttpResponse::ServiceUnavailable().json(body)
+    }
+}
+
+/// The port is often open for all pods, which must not learn what is not detected.
+async fn rules(status: web::Data<Status>, request: HttpRequest) -> HttpResponse {
+    let is_local = request.peer_addr().is_some_and(|peer| peer.ip().to_canonical().is_loopback());
+    match &status.rules {
+        Some(rules) if is_local => HttpResponse::Ok().json(rules()),
+        Some(_) => HttpResponse::Forbidden().body("/rules is only served to localhost\n"),
+        None => HttpResponse::NotFound().finish(),
     }
 }
 

@@ -22,9 +22,9 @@ fn texts(list: &[std::sync::Arc<str>]) -> Vec<&str> {
 #[test]
 fn exec_reports_the_executed_program() {
     let Some(workload) = Workload::start("exec") else { return };
-    let source =
-        KernelSource::open(&tiercel_agent::capture::KernelOptions { capture_environment: true, ..workload.options() })
-            .unwrap();
+    let mut options = workload.options();
+    options.syscalls = options.syscalls.with_environment(true);
+    let source = KernelSource::open(&options).unwrap();
     let captured = capture_with(workload, source);
     let execs = execs(&captured);
     let (record, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();

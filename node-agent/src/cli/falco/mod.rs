@@ -71,7 +71,7 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     if !arguments.validate.is_empty() {
         return validate(out, &rules::read(&arguments.validate)?, &settings);
     }
-    let texts = rules::read(&rules_files(arguments, &settings)?)?;
+    let texts = read_rules(arguments, &settings)?;
     if arguments.support {
         let texts: Vec<_> = texts.into_iter().map(|file| (file.name.into(), file.text)).collect();
         writeln!(out, "{}", versions::support(&tree, &texts))?;
@@ -147,12 +147,19 @@ fn settings(arguments: &Arguments, tree: &Value) -> anyhow::Result<Settings> {
     Ok(settings)
 }
 
-fn rules_files(arguments: &Arguments, settings: &Settings) -> anyhow::Result<Vec<PathBuf>> {
-    let files = if arguments.rules.is_empty() { &settings.rules_files } else { &arguments.rules };
-    if files.is_empty() {
+fn rules_files<'a>(arguments: &'a Arguments, settings: &'a Settings) -> &'a [PathBuf] {
+    if arguments.rules.is_empty() { &settings.rules_files } else { &arguments.rules }
+}
+
+/// Reads the rule files. As in Falco, those in the configuration may be missing, but not those of `-r`.
+fn read_rules(arguments: &Arguments, settings: &Settings) -> anyhow::Result<Vec<RuleFile>> {
+    let is_skipped = |path: &PathBuf| arguments.rules.is_empty() && !path.exists();
+    let (skipped, paths): (Vec<_>, Vec<_>) = rules_files(arguments, settings).iter().cloned().partition(is_skipped);
+    skipped.iter().for_each(|path| warn!("Skipping rules that do not exist: {}", path.display()));
+    if paths.is_empty() {
         bail!("You must specify at least one rules file/directory via -r or a rules_file entry in falco.yaml");
     }
-    Ok(files.clone())
+    Ok(rules::read(&paths)?)
 }
 
 /// Applies `--enable-source` and `--disable-source`.
@@ -234,11 +241,11 @@ fn run_sessions(
     let load_all = || -> anyhow::Result<(Settings, RuleSet, Vec<PathBuf>)> {
         let (tree, files) = configuration(arguments)?;
         let settings = self::settings(arguments, &tree)?;
-        let rules = load(&rules::read(&rules_files(arguments, &settings)?)?, &settings)?;
+        let rules = load(&read_rules(arguments, &settings)?, &settings)?;
         Ok((settings, rules, files))
     };
     loop {
-        files.extend(rules_files(arguments, &settings)?);
+        files.extend_from_slice(rules_files(arguments, &settings));
         let conditions = StopConditions { signals: &signals, until, files, validate: &|| load_all().map(drop) };
         match session::run(out, &settings, rules, &conditions)? {
             Ended::Done => return Ok(true),

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use jiff::tz::TimeZone;
 use tiercel_agent::clock::now;
 use tiercel_agent::config::{DropAction, OutputsConfig};
-use tiercel_agent::detect::DetectMetrics;
+use tiercel_agent::detect::{DetectMetrics, RuleWatch};
 use tiercel_agent::internal_alert;
 use tiercel_agent::outputs::Outputs;
 use tiercel_detection::event::Timestamp;
@@ -18,7 +18,7 @@ use tracing::{error, info, warn};
 use super::drops::{DropMonitor, DueActions};
 use super::event_source::EventSources;
 use super::settings::{EngineKind, Settings};
-use super::signals::{FileWatch, Signals};
+use super::signals::Signals;
 use super::statistics::Statistics;
 
 /// How long the outputs may take to write the queued alerts at the end.
@@ -55,6 +55,7 @@ pub(super) fn run(
 ) -> anyhow::Result<Ended> {
     let context =
         OutputContext { hostname: hostname().into(), time_zone: TimeZone::system(), time_format: settings.time_format };
+    let watch = RuleWatch::new(if settings.watch_files { conditions.files.clone() } else { Vec::new() });
     log_sources(settings);
     let mut sources = EventSources::open(settings, &rules, &context)?;
     let outputs = Outputs::start(&available_outputs(settings))?;
@@ -66,7 +67,7 @@ pub(super) fn run(
         outputs,
         context,
     };
-    let ended = session.run(&mut sources, settings, conditions);
+    let ended = session.run(&mut sources, watch, conditions);
     if !session.outputs.finish(Instant::now() + FINISH_TIMEOUT) {
         error!("outputs did not write all alerts in time");
     }
@@ -94,10 +95,9 @@ impl Session {
     fn run(
         &mut self,
         sources: &mut EventSources,
-        settings: &Settings,
+        mut watch: RuleWatch,
         conditions: &StopConditions<'_>,
     ) -> anyhow::Result<Ended> {
-        let mut watch = FileWatch::new(if settings.watch_files { conditions.files.clone() } else { Vec::new() });
         loop {
             if conditions.signals.must_stop() || conditions.until.is_some_and(|until| Instant::now() >= until) {
                 return Ok(Ended::Done);
@@ -105,7 +105,7 @@ impl Session {
             if conditions.signals.take_reopen() {
                 self.outputs.reopener().reopen();
             }
-            let must_restart = conditions.signals.take_restart() || watch.take_change();
+            let must_restart = conditions.signals.take_restart() || watch.take_change(Instant::now());
             if must_restart && self.can_restart(conditions) {
                 return Ok(Ended::Restart);
             }

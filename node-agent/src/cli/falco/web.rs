@@ -10,8 +10,13 @@ use tiercel_agent::status::{self, Readiness, Status};
 /// Starts the server on its own thread, until the process exits. Also installs the metrics recorder.
 pub(super) fn serve(listen: SocketAddr) -> anyhow::Result<()> {
     let metrics = metrics::install().context("failed to install the metrics recorder")?;
-    let status =
-        Status { readiness: Readiness::default(), metrics, engine_name: "tiercel_ebpf", refresh: Box::new(|| {}) };
+    let status = Status {
+        readiness: Readiness::default(),
+        metrics,
+        engine_name: "tiercel_ebpf",
+        refresh: Box::new(|| {}),
+        rules: None,
+    };
     let (result, started) = sync_channel(1);
     let body = move || {
         actix_rt::System::new().block_on(async move {

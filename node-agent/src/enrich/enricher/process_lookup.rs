@@ -62,6 +62,19 @@ impl Enricher {
         self.processes.iter().filter(in_host_namespaces).map(|process| process.key.pid).collect()
     }
 
+    /// Sets whether rules read the environment of processes. If this has changed, the environments of the running
+    /// processes are read or discarded.
+    pub fn set_environment_use(&mut self, is_used: bool) {
+        if !self.host.set_environment_use(is_used) {
+            return;
+        }
+        let pids: Vec<u32> = self.processes.iter().map(|process| process.key.pid).collect();
+        for found in pids.into_iter().filter_map(|pid| self.host.process(pid)) {
+            let id = ProcessInstance { pid: found.pid, start_ticks: found.start_ticks };
+            self.processes.update(id, |process| process.environment = found.environment.into());
+        }
+    }
+
     /// Reads a process from `/proc` and adds it to the process table.
     pub(super) fn look_up(&mut self, id: ProcessInstance, now_ns: u64) -> Lookup {
         if !self.budget.try_take(now_ns) {

@@ -10,7 +10,7 @@ pub(super) const FILE_MODE: u32 = 0o600;
 
 /// What a write must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Durability {
+pub(crate) enum Durability {
     /// A power failure.
     Synced,
     /// The end of the process.
@@ -18,7 +18,7 @@ pub(super) enum Durability {
 }
 
 /// Replaces the file. A reader finds either the old or the new content.
-pub(super) fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
     file.write_all(bytes)?;

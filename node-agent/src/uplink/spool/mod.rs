@@ -12,7 +12,7 @@
 //! since the last [`Spool::sync`] of their lane. Their sequences are not reused, because the next run has a new generation.
 
 mod append;
-mod atomic_file;
+pub(crate) mod atomic_file;
 mod checkpoint;
 mod cluster_history;
 mod eviction;

@@ -7,6 +7,8 @@
     reason = "a test stops at the first failure, and reports that it is skipped"
 )]
 
+mod rules;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -32,11 +34,20 @@ const SHADOW_RULE: &str = r#"
 /// Longest wait for a condition, also on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Where an agent runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Host,
+    /// In a container with the mounts of Falco's DaemonSet.
+    Pod,
+}
+
 /// An agent that is killed when this is dropped.
 struct Agent {
     process: Child,
     folder: tempfile::TempDir,
     port: u16,
+    place: Place,
 }
 
 impl Drop for Agent {
@@ -56,6 +67,14 @@ impl Agent {
 
     /// Starts an agent with additional configuration, in a directory that may contain files.
     fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
+        let agent = Self::launch(Place::Host, folder, process_tree, more, "");
+        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        agent
+    }
+
+    /// Starts an agent after shell commands, which run in its directory and in a new mount namespace. Returns when it
+    /// captures events.
+    fn launch(place: Place, folder: tempfile::TempDir, process_tree: u32, more: &str, commands: &str) -> Self {
         let port = free_address().unwrap().port();
         fs::create_dir_all(folder.path().join("rules.d")).unwrap();
         fs::write(folder.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
@@ -69,14 +88,22 @@ impl Agent {
         );
         fs::write(folder.path().join("agent.yaml"), config).unwrap();
         let log = fs::File::create(folder.path().join("agent.log")).unwrap();
-        let process = agent_command(&["run", "--config"])
-            .arg(folder.path().join("agent.yaml"))
-            .stdout(Stdio::null())
+        let (namespaces, container) = match place {
+            Place::Host => ("--mount", ""),
+            Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
+        };
+        let process = Command::new("unshare")
+            .args(namespaces.split(' '))
+            .args(["sh", "-ec", &format!("{commands}\n{container}\nexec \"$@\""), "sh"])
+            .args([env!("CARGO_BIN_EXE_tiercel-agent"), "run", "--config", &format!("{shown}/agent.yaml")])
+            .current_dir(&folder)
+            .env_remove("RUST_LOG")
+            .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
             .stderr(log)
             .spawn()
             .unwrap();
-        let agent = Self { process, folder, port };
-        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        let agent = Self { process, folder, port, place };
+        agent.wait("the agent has started", || agent.read("agent.log").contains("agent is ready"));
         agent
     }
 
@@ -121,8 +148,28 @@ impl Agent {
         }
     }
 
+    /// Waits until a rule has this number of alerts, and returns the last one of them.
+    #[track_caller]
+    fn nth_alert(&self, rule: &str, number: usize) -> Value {
+        self.wait(&format!("alert {number} of `{rule}`"), || self.alerts_of(rule).len() >= number);
+        self.alerts_of(rule).swap_remove(number - 1)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    fn pid(&self) -> nix::unistd::Pid {
+        let started = pid_of(&self.process);
+        if self.place == Place::Host {
+            return started;
+        }
+        let mut processes = procfs::process::all_processes().unwrap().filter_map(|process| process.ok()?.stat().ok());
+        nix::unistd::Pid::from_raw(processes.find(|process| process.ppid == started.as_raw()).unwrap().pid)
+    }
+
     fn signal(&self, signal: nix::sys::signal::Signal) {
-        nix::sys::signal::kill(pid_of(&self.process), signal).unwrap();
+        nix::sys::signal::kill(self.pid(), signal).unwrap();
     }
 
     /// Stops the agent with SIGTERM. Returns its exit status and its directory.
@@ -187,6 +234,11 @@ fn issue_identity(folder: &Path) -> String {
     let pair = authority.issue(&request).unwrap().save(folder, Role::Agent, "web-1").unwrap();
     let (ca, certificate, key) = (ca.certificate.display(), pair.certificate.display(), pair.key.display());
     format!("tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}")
+}
+
+/// Returns the places that a test runs in; none if it is skipped.
+fn places() -> Vec<Place> {
+    if can_capture() { vec![Place::Host] } else { Vec::new() }
 }
 
 /// Returns whether BPF programs can be loaded. Otherwise prints that the test is skipped.

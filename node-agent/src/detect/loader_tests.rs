@@ -1,0 +1,162 @@
+//! Rule files change while the agent runs, and between two runs.
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tiercel_detection::Priority;
+
+use super::loader::{Outcome, RuleLoader};
+use crate::capture::syscall::recorded_kinds;
+use crate::config::{Config, RulesConfig};
+
+/// Defines `rule NAME CONDITION [KEYS]` for the shell commands that change the files.
+const FUNCTIONS: &str = r#"rule() { echo "- {rule: $1, desc: d, condition: '$2', output: o, priority: INFO, $3}"; }"#;
+
+/// The directory `rules` with `a.yaml` and `b.yaml`, and a state directory.
+struct Node {
+    folder: TempDir,
+    config: RulesConfig,
+}
+
+impl Node {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let rules = folder.path().join("rules");
+        fs::create_dir(&rules).unwrap();
+        let config = RulesConfig { files: vec![rules], ..Config::parse("", "", [], "host").unwrap().rules };
+        let node = Self { folder, config };
+        node.run(
+            "(echo '- {list: shells, items: [sh]}'; echo '- {macro: exec, condition: evt.type = execve}'
+              rule A1 'exec and proc.name in (shells)'; rule A2 'evt.type = open') >a.yaml
+             rule B exec >b.yaml",
+        );
+        node
+    }
+
+    fn run(&self, commands: &str) {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("{FUNCTIONS}\n{commands}")]).current_dir(&self.config.files[0]);
+        assert!(shell.status().unwrap().success());
+    }
+
+    fn loader(&self) -> RuleLoader {
+        RuleLoader::new(self.config.clone(), Some(recorded_kinds()), Some(self.folder.path().join("state")))
+    }
+
+    fn start(&self) -> RuleLoader {
+        let mut loader = self.loader();
+        loader.start().unwrap();
+        loader.save();
+        loader
+    }
+}
+
+/// Returns the active rules, the inactive ones, and the files that are not loaded.
+fn state(loader: &RuleLoader) -> String {
+    let status = loader.status();
+    let active = status.inventory.active.iter().map(|(name, _)| name.to_string());
+    let inactive = status.inventory.inactive.iter().map(|(name, reason)| format!("{name}={reason:?}"));
+    let files = status.file_states().into_iter().filter(|(_, state)| *state != "loaded");
+    let files = files.map(|(name, state)| format!("{}={state}", name.rsplit('/').next().unwrap()));
+    active.chain(inactive).chain(files).collect::<Vec<_>>().join(" ")
+}
+
+fn changes(loader: &mut RuleLoader) -> String {
+    let Some(changes) = loader.take_changes() else { return String::new() };
+    let lists: Vec<_> = changes.lists().map(|(kind, names)| format!("{kind} {}", names.join(" "))).collect();
+    format!("{}: {}", changes.priority().name(), lists.join(", "))
+}
+
+#[test]
+fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
+    for (damage, expected) in [
+        ("echo '   x: [' >>a.yaml", "a.yaml=previous_version b.yaml=previous_version"),
+        ("sed -i s/proc.name/proc.nmae/ a.yaml", "a.yaml=previous_version"),
+        (r"printf '\377' >>b.yaml", "b.yaml=previous_version"),
+        ("rm a.yaml", "b.yaml=previous_version"),
+        ("rm -r ../rules", "rules=previous_version a.yaml=previous_version b.yaml=previous_version"),
+    ] {
+        let node = Node::new();
+        let mut running = node.start();
+        node.run(damage);
+        assert!(matches!(running.reload(), Outcome::Failed), "{damage}");
+        for mut loader in [running, node.start(), node.start()] {
+            assert_eq!(state(&loader), format!("A1 A2 B {expected}"), "{damage}");
+            assert_eq!(changes(&mut loader), "", "{damage}");
+        }
+    }
+}
+
+#[test]
+fn valid_files_are_loaded_at_the_start_beside_invalid_ones() {
+    let node = Node::new();
+    node.start();
+    node.run("echo '[' >b.yaml; rule C exec >c.yaml; (rule D1 exec; rule D2 typo) >d.yaml");
+    assert_eq!(state(&node.start()), "A1 A2 B C D1 D2=Invalid b.yaml=previous_version d.yaml=rejected");
+}
+
+#[test]
+fn errors_end_when_the_file_is_restored() {
+    let node = Node::new();
+    let mut loader = node.start();
+    node.run("mv b.yaml b; echo '[' >b.yaml");
+    assert!(matches!(loader.reload(), Outcome::Failed));
+    node.run("mv b b.yaml");
+    assert!(matches!(loader.reload(), Outcome::Unchanged));
+    assert_eq!(state(&loader), "A1 A2 B");
+}
+
+#[test]
+fn missing_file_without_a_saved_version_prevents_the_start() {
+    let node = Node::new();
+    node.start();
+    node.run("echo damaged >../state/rules-1.json; rm -r ../rules");
+    assert!(node.loader().start().is_err());
+}
+
+#[test]
+fn inactive_rules_have_a_reason() {
+    let node = Node::new();
+    node.run(
+        "(rule C exec 'enabled: false'; rule D 'evt.type = getcwd'; rule E 'ka.verb = get' 'source: k8s_audit'
+          rule F 'x = 1' 'source: okta'; rule G 'new.field = 1' 'skip-if-unknown-filter: true') >c.yaml",
+    );
+    assert_eq!(state(&node.start()), "A1 A2 B C=Disabled D=NotCaptured E=NoSource F=NoSource G=UnknownField");
+}
+
+#[test]
+fn each_change_is_reported_after_a_reload_and_after_a_restart() {
+    for (change, expected) in [
+        ("rule Harmless exec >b.yaml", "Critical: added Harmless, removed B"),
+        (": >b.yaml", "Critical: removed B"),
+        ("ln -sf nowhere b.yaml", "Critical: removed B"),
+        ("echo '- {rule: A2, enabled: false}' >c.yaml", "Critical: removed A2"),
+        ("rule B 'evt.type = getcwd' >b.yaml", "Critical: removed B, inactive B"),
+        ("echo '- {list: shells, items: [none]}' >c.yaml", "Warning: changed A1"),
+        ("echo '- {macro: exec, condition: and proc.pid = 0, append: true}' >c.yaml", "Warning: changed A1 B"),
+        ("rule B exec 'exceptions: [{name: e, fields: proc.name, values: [nc]}]' >b.yaml", "Warning: changed B"),
+        ("sed -i s/INFO/DEBUG/ b.yaml", "Warning: changed B"),
+        ("mv b.yaml 0.yaml", "Warning: changed B A1 A2"),
+        ("echo '# comment' >>a.yaml", ""),
+    ] {
+        let node = Node::new();
+        let mut running = node.start();
+        assert_eq!(changes(&mut running), "");
+        node.run(change);
+        assert!(matches!(running.reload(), Outcome::Loaded(_)), "{change}");
+        assert_eq!(changes(&mut running), expected, "{change}");
+        assert_eq!(changes(&mut node.start()), expected, "{change}");
+        assert_eq!(changes(&mut node.start()), "", "{change}");
+    }
+}
+
+#[test]
+fn configuration_that_omits_rules_is_a_change() {
+    let mut node = Node::new();
+    let before = node.start();
+    node.config.minimum_priority = Priority::Critical;
+    let mut after = node.start();
+    assert_eq!(changes(&mut after), "Critical: removed A1 A2 B");
+    assert_ne!(before.status().inventory.sha256, after.status().inventory.sha256);
+}

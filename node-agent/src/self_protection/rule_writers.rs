@@ -1,0 +1,55 @@
+//! Finds out which process has changed a rule file.
+//!
+//! The files themselves are watched as well as their directories, so that a write through a link is attributed too.
+
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::AT_FDCWD;
+use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
+
+use super::file_watch::{READ_BYTES, events};
+
+/// The events of a file or link.
+const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY.union(MaskFlags::FAN_DELETE_SELF).union(MaskFlags::FAN_MOVE_SELF);
+
+/// The events of the entries of a directory.
+const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE.union(MaskFlags::FAN_DELETE).union(MaskFlags::FAN_MOVE);
+
+/// A fanotify group for the rule files.
+#[derive(Debug)]
+pub struct RuleWriters(Option<Fanotify>);
+
+impl RuleWriters {
+    /// Opens the group. As for [`FileWatch`](super::FileWatch), which logs a failure, this needs all privileges.
+    pub fn open() -> Self {
+        let flags =
+            InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
+        Self(Fanotify::init(flags, EventFFlags::O_RDONLY).ok())
+    }
+
+    /// Replaces the watched files and directories. For a link, both the link and its target are watched.
+    pub(super) fn watch(&self, paths: &[PathBuf]) {
+        let Some(group) = &self.0 else { return };
+        let mark = |flags, mask, path: &Path| {
+            if let Err(error) = group.mark(flags, mask, AT_FDCWD, Some(path)) {
+                tracing::debug!(%error, path = %path.display(), "failed to watch who changes a rule file");
+            }
+        };
+        mark(MarkFlags::FAN_MARK_FLUSH, MaskFlags::empty(), Path::new("/"));
+        for path in paths {
+            mark(MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW, OF_FILE, path);
+            mark(MarkFlags::FAN_MARK_ADD, if path.is_dir() { OF_ENTRIES } else { OF_FILE }, path);
+        }
+    }
+
+    /// Returns the ID of the process that has made the last change since the previous call.
+    pub(super) fn last(&self) -> Option<u32> {
+        let mut last = None;
+        let mut bytes = [0; READ_BYTES];
+        while let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) {
+            last = events(&bytes[..length]).last().map(|event| event.pid);
+        }
+        // The ID is 0 for a process outside the PID namespace of the agent.
+        last.filter(|pid| *pid != 0)
+    }
+}

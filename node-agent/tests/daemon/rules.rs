@@ -1,0 +1,82 @@
+//! The agent reports the state of its rules and each change of them.
+
+use super::*;
+
+const CHANGED: &str = "Tiercel internal: rules changed";
+const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
+
+/// Returns a rule file with one rule.
+pub(crate) fn rule(name: &str, condition: &str, output: &str) -> String {
+    format!("- {{rule: {name}, desc: d, condition: '{condition}', output: '{output}', priority: NOTICE}}\n")
+}
+
+#[test]
+fn swapped_rules_are_reported_with_the_difference_and_the_process() {
+    for place in places() {
+        let mut shell = Shell::start();
+        let links = "mv rules.d v1; ln -s v1 rules.d; ln v1/shadow.yaml outside; mkdir v2; ln -s ../target v2/a.yaml";
+        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.process.id(), "", links);
+        let mut previous = "Shadow read";
+        let ways = [
+            ("cp", "cp new outside"),
+            ("mv", "mv new v1/shadow.yaml"),
+            ("ln", "mv new target; ln -sfn v2 rules.d"),
+            ("dd", "dd if=new of=target conv=notrunc status=none"),
+        ];
+        for (number, (program, commands)) in (1..).zip(ways) {
+            let before = agent.get("/rules");
+            fs::write(agent.path("new"), rule(program, "evt.type = mkdir", "harmless")).unwrap();
+            shell.run(&format!("cd {}; {commands}", agent.path("").display()));
+            let alert = agent.nth_alert(CHANGED, number);
+            let field = |name: &str| alert["output_fields"][name].as_str().unwrap_or("-");
+            assert_eq!(alert["priority"], "Critical");
+            assert_eq!([field("removed"), field("added")], [previous, program]);
+            assert!(before.contains(field("old_sha256")) && agent.get("/rules").contains(field("new_sha256")));
+            assert_eq!(field("proc.name"), if place == Place::Host { program } else { "-" }, "{alert}");
+            previous = program;
+        }
+        assert_eq!(agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"), 4);
+    }
+}
+
+#[test]
+fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_version() {
+    const TYPO: &str = "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
+    for place in places() {
+        let mut shell = Shell::start();
+        let other = format!("echo \"{}\" >rules.d/other.yaml; {TYPO}", rule("Other", "evt.type = mkdir", "o"));
+        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.process.id(), "", &other);
+        assert_eq!(agent.nth_alert(LOAD_FAILED, 1)["priority"], "Critical");
+        assert!(agent.get("/readyz").starts_with("HTTP/1.1 503"));
+        assert_eq!(agent.metric("tiercel_agent_rule_files{state=\"rejected\"}"), 1);
+
+        fs::write(agent.path("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
+        agent.wait("the file is saved", || agent.read("state/rules-1.json").contains("Shadow read"));
+        let agent = Agent::launch(place, agent.stop().1, shell.process.id(), "", TYPO);
+        agent.nth_alert(LOAD_FAILED, 2);
+        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        assert_eq!(agent.metric("tiercel_agent_rule_files{state=\"previous_version\"}"), 1);
+        shell.run("cat /etc/shadow >/dev/null");
+        agent.nth_alert("Shadow read", 1);
+    }
+}
+
+#[test]
+fn new_rules_get_the_environment_without_a_restart() {
+    for place in places() {
+        let shell = std::cell::RefCell::new(Shell::start());
+        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.borrow().process.id(), "", "");
+        let rules = [
+            ("Argument", "evt.type = execve and evt.arg.env contains COLOR", "COLOR=red /bin/true"),
+            ("Variable", "evt.type = execve and proc.env[COLOR] = blue", "COLOR=blue /bin/true"),
+            ("Running", "evt.type = chdir and proc.env contains CARGO_MANIFEST_DIR", "cd /"),
+        ];
+        for (name, condition, command) in rules {
+            fs::write(agent.path("rules.d/new.yaml"), rule(name, condition, "o")).unwrap();
+            agent.wait(name, || {
+                shell.borrow_mut().run(command);
+                !agent.alerts_of(name).is_empty()
+            });
+        }
+    }
+}
