@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use serde_json::Value;
+use tiercel_cli::escape_controls;
 
 use crate::cli::Format;
 use crate::table::Table;
@@ -30,15 +31,10 @@ impl Output {
         self.format == Format::Wide
     }
 
-    /// Prints a line for people, with control characters escaped.
+    /// Prints a line with control characters escaped. Flushes, so that `alerts tail` shows alerts immediately.
     pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
-        self.write(&visible(text))
-    }
-
-    /// Flushes, so that `alerts tail` shows alerts immediately.
-    fn write(&mut self, text: &str) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
-        writeln!(stdout, "{text}")?;
+        writeln!(stdout, "{}", escape_controls(text))?;
         stdout.flush()
     }
 
@@ -46,9 +42,10 @@ impl Output {
     pub(crate) fn data(&mut self, document: &impl Serialize) -> io::Result<()> {
         if self.format == Format::Yaml {
             let lines = yaml::lines(&serde_json::to_value(document)?);
-            return self.write(&format!("---\n{}", lines.join("\n")));
+            self.line("---")?;
+            return lines.iter().try_for_each(|line| self.line(line));
         }
-        self.write(&serde_json::to_string(document)?)
+        self.line(&serde_json::to_string(document)?)
     }
 
     /// Prints a document as data or as text.
@@ -84,7 +81,7 @@ impl Output {
 
 /// Prints a message for people to standard error, with control characters escaped.
 pub(crate) fn message(text: &str) {
-    let text = text.lines().map(visible).collect::<Vec<_>>().join("\n");
+    let text = text.lines().map(escape_controls).collect::<Vec<_>>().join("\n");
     // If standard error is closed, the message cannot be reported.
     drop(writeln!(io::stderr(), "{text}"));
 }
@@ -101,19 +98,6 @@ pub(crate) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| message(&format!("warning: {warning}")));
 }
 
-/// Escapes control characters: alerts contain text chosen by attackers, and terminals execute escape sequences.
-fn visible(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() || is_bidirectional_control(character) {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
-}
-
 /// Formats a value that can be missing.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
@@ -125,20 +109,5 @@ pub(crate) fn text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Null => "-".to_owned(),
         other @ (Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => other.to_string(),
-    }
-}
-
-/// Characters that reorder the text around them (Unicode Standard Annex 9).
-fn is_bidirectional_control(character: char) -> bool {
-    matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escape_sequences_are_escaped() {
-        assert_eq!(visible("a\u{1b}[2Jb\nc\u{202e}d é"), "a\\u{1b}[2Jb\\nc\\u{202e}d é");
     }
 }

@@ -1,10 +1,14 @@
-//! Completion scripts and manual pages, made from the definition of a command line.
+//! What all command-line programs share: completion scripts, manual pages, and safe text for terminals.
+
+mod escape;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Command, Subcommand};
 use clap_complete::Shell;
+
+pub use escape::escape_controls;
 
 /// Commands that every program has.
 #[derive(Debug, Subcommand)]

@@ -1,5 +1,6 @@
 //! Formats an alert as one line.
 
+use tiercel_cli::escape_controls;
 use tiercel_detection::Alert;
 use tiercel_detection::alert::JsonKeys;
 
@@ -18,7 +19,7 @@ impl Style {
     /// Returns the line as Falco prints it, without the line end.
     pub fn line(&self, alert: &Alert) -> String {
         match self.format {
-            Format::Text => alert.output.to_string(),
+            Format::Text => escape_controls(&alert.output),
             Format::Json => alert.to_json(self.keys),
         }
     }

@@ -1,0 +1,43 @@
+//! Makes texts that an attacker has chosen safe for logs and terminals.
+
+use std::fmt::Write as _;
+
+/// Escapes characters that end a line, control a terminal or reorder text. The escapes are those of JSON, so a line of JSON
+/// or YAML keeps its meaning.
+pub fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
+            _ if character.is_control() || changes_layout(character) => {
+                write!(escaped, "\\u{:04x}", u32::from(character)).expect("writing to a string does not fail");
+            }
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// The separators of lines and paragraphs, and the characters that reorder text (Unicode Standard Annex 9).
+fn changes_layout(character: char) -> bool {
+    matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_control_characters_are_escaped() {
+        for (text, expected) in [
+            ("a\nb\r\tc", "a|nb|r|tc"),
+            ("\x1b[2J\x1b]0;title\x07", "|u001b[2J|u001b]0;title|u0007"),
+            ("\0\x08\x0b\x0c\x7f", "|u0000|u0008|u000b|u000c|u007f"),
+            ("\u{85}\u{9b}2J", "|u0085|u009b2J"),
+            ("\u{2028}\u{2029}\u{202e}\u{2066}", "|u2028|u2029|u202e|u2066"),
+            ("sh -c \"é 漢\" a\\ b", "sh -c \"é 漢\" a| b"),
+        ] {
+            assert_eq!(escape_controls(text), expected.replace('|', "\\"));
+        }
+    }
+}
