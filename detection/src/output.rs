@@ -143,7 +143,8 @@ fn is_event_time(id: FieldId) -> bool {
 }
 
 fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
-    let Some(width) = width else { return line.push_str(text) };
+    // As in Falco, 0 is no width.
+    let Some(width) = width.filter(|width| *width > 0) else { return line.push_str(text) };
     let length = (0..=width.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     line.push_str(&text[..length]);
     line.extend(std::iter::repeat_n(' ', width - length));
@@ -228,6 +229,8 @@ mod tests {
         check("start%proc.nameand%thread.tidend", "startinitand1end", &["proc.name", "thread.tid"]);
         check("%evt.asynctype", "(dropped)", &[]);
         check("*start %proc.name %evt.asynctype end", "start init <NA> end", &["proc.name", "evt.asynctype"]);
+        check("%0thread.tid %00proc.name", "1 init", &["thread.tid", "proc.name"]);
+        check("%0toupper(proc.name)", "INIT", &["toupper(proc.name)", "proc.name"]);
         check("start end", "start end", &[]);
         check("start%proc.aname[0]and%proc.apid[0]end", "startinitand1end", &["proc.aname[0]", "proc.apid[0]"]);
         check("%toupper(evt.arg[1])", "/TEST/DIR", &["toupper(evt.arg[1])", "evt.arg[1]"]);

@@ -166,6 +166,10 @@ pub(super) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     let check = match &check.test {
         Test::Exists => Check::Exists,
         Test::Compare { operator, modifier, right } => {
+            if matches!(source, Source::Field(FieldRef { id: FieldId::EvtAround, .. })) && *operator != Operator::Equal
+            {
+                return Err(CompileError::new(check.offset, "filter error: evt.around supports only '='"));
+            }
             supported(*operator, kind).map_err(|message| CompileError::new(check.offset, message))?;
             comparison(&source, kind, *operator, *modifier, right)?
         }
@@ -191,7 +195,7 @@ fn comparison(
     }
     let operator = match source {
         // The compared value is the distance in time.
-        Source::Field(FieldRef { id: FieldId::EvtAround, .. }) if operator == Operator::Equal => Operator::LessEqual,
+        Source::Field(FieldRef { id: FieldId::EvtAround, .. }) => Operator::LessEqual,
         Source::Field(_) | Source::Apply(_) | Source::Constant(_) | Source::List(_) => operator,
     };
     let quantified = |literals: &[Literal]| -> Result<Quantified, CompileError> {

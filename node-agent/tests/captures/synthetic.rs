@@ -10,19 +10,25 @@ use tiercel_detection::RuleFile;
 use super::engine;
 use super::writer::{Capture, Layout, PROCESSES, PROCESSES_EARLY, counted, process, text, wide, word};
 
-const CLOSE: u16 = 5;
 const OPEN: u16 = 3;
+const CLOSE: u16 = 5;
 const READ: u16 = 7;
 const SOCKET: u16 = 19;
 const BIND: u16 = 21;
 const CONNECT: u16 = 23;
+const SENDTO: u16 = 31;
 const RECVFROM: u16 = 35;
 const CREAT: u16 = 59;
+const SYMLINKAT: u16 = 181;
 const PROCEXIT: u16 = 186;
 const CLONE: u16 = 223;
 const EXECVE: u16 = 293;
+const UNLINKAT: u16 = 303;
+const MKDIRAT: u16 = 305;
+const FCHMODAT: u16 = 313;
 const CONTAINER: u16 = 324;
 const EXECVEAT_ENTRY: u16 = 330;
+const GROUPADDED: u16 = 358;
 const PRCTL: u16 = 401;
 const PIDFD_GETFD: u16 = 407;
 const PIDFD_OPEN: u16 = 409;
@@ -65,9 +71,15 @@ fn tuple4(source: ([u8; 4], u16), destination: ([u8; 4], u16)) -> Vec<u8> {
 /// Compares the field values of each event. `-` stands for empty or missing values.
 #[track_caller]
 fn check(capture: Capture, fields: &[&str], expected: &[&str]) {
+    check_matching(capture, "evt.num > 0", fields, expected);
+}
+
+/// The same for the events that match a condition.
+#[track_caller]
+fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: &[&str]) {
     let output: String = fields.iter().map(|field| format!(" %{field}")).collect();
     let rule = serde_json::json!([{
-        "rule": "fields", "desc": "all", "condition": "evt.num > 0", "output": output, "priority": "DEBUG",
+        "rule": "fields", "desc": "all", "condition": condition, "output": output, "priority": "DEBUG",
     }]);
     let mut engine = engine(&[RuleFile { name: "fields.yaml".to_owned(), text: rule.to_string() }]);
     let (mut reader, metadata) = Reader::from_input(Cursor::new(capture.bytes())).unwrap();
@@ -77,7 +89,8 @@ fn check(capture: Capture, fields: &[&str], expected: &[&str]) {
         let Some(event) = state.handle(&captured) else { continue };
         let mut alerts = Vec::new();
         engine.evaluate(&event, &mut alerts);
-        let alert: serde_json::Value = serde_json::from_str(&alerts[0].to_falco_json()).unwrap();
+        let Some(alert) = alerts.first() else { continue };
+        let alert: serde_json::Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
         let value = |field: &&str| {
             let value = &alert["output_fields"][*field];
             let shown = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -330,5 +343,71 @@ fn unsupported_files_are_rejected() {
         let bytes = Capture::default().block(0x0a0d_0d0a, &body).bytes();
         let error = Reader::from_input(Cursor::new(bytes)).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn loopback_addresses_are_local_in_a_container() {
+    let id = "cdde3b8b16ab".repeat(6);
+    let document = serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
+    let mut inside = clone(0, 9, 7, 1 << 29);
+    inside[14] = text(&format!("cpuset=/docker/{}", &id[..64]));
+    inside[18] = wide(1);
+    let start = host(&[(7, 7, 0)]).event(Layout::Large, 1, -1, CONTAINER, &[text(&document.to_string())]);
+    let start = then(then(start, 2, 9, CLONE, &inside), 3, 9, SOCKET, &[wide(3), word(2), word(1), word(0)]);
+    for (client, server, expected) in [
+        ([127, 0, 0, 1], [127, 0, 0, 1], "40000 80 true"),
+        ([127, 0, 0, 1], [127, 0, 0, 11], "40000 80 true"),
+        ([172, 17, 0, 2], [172, 17, 0, 1], "40000 80 false"),
+    ] {
+        let connect = [wide(0), tuple4((client, 40_000), (server, 80)), wide(3), Vec::new()];
+        let capture = then(start.clone(), 4, 9, CONNECT, &connect);
+        check_matching(capture, "evt.type = connect", &["fd.lport", "fd.rport", "fd.is_server"], &[expected]);
+    }
+}
+
+#[test]
+fn descriptions_of_containers_and_accounts_create_no_process() {
+    let capture = read(host(&[(7, 7, 0)]), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
+    let capture = then(capture, 4, 0, GROUPADDED, &[word(5), text("staff"), text("")]);
+    check(read(capture, 7, 3), &["proc.pid", "proc.pname"], &["7 -", "- -", "- -", "7 -"]);
+}
+
+#[test]
+fn calls_relative_to_a_directory_have_its_descriptor() {
+    for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
+        let mut capture = open(host(&[(7, 7, 0)]), 7, 3, "/srv");
+        for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
+            capture = then(capture, 2, 7, code, &[wide(0), wide(fd), text("a"), word(0)]);
+        }
+        let capture = then(capture, 2, 7, SYMLINKAT, &[wide(0), text("target"), wide(fd), text("a")]);
+        check_matching(capture, "evt.type != open", &["fd.num", "fd.name"], &[expected; 4]);
+    }
+}
+
+#[test]
+fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
+    let (own, peer) = (([10, 0, 0, 1], 5_000), ([10, 0, 0, 2], 53));
+    let bound = [wide(7), wide(3), wide(42), vec![5], ipv4([0; 4], own.1), vec![3]].concat();
+    for (code, values, server_port) in [
+        (SENDTO, vec![wide(1), vec![0], wide(3), word(1), tuple4(own, peer)], "53"),
+        (CONNECT, vec![wide(0), tuple4(own, peer), wide(3), Vec::new()], "53"),
+        (RECVFROM, vec![wide(1), vec![0], tuple4(peer, own), wide(3), word(1)], "5000"),
+    ] {
+        check(then(host(&[(7, 7, 0)]).block(0x203, &bound), 1, 7, code, &values), &["fd.sport"], &[server_port]);
+    }
+}
+
+#[test]
+fn socket_without_an_address_has_the_unspecified_one() {
+    let socket = |capture, family| then(capture, 1, 7, SOCKET, &[wide(3), word(family), word(1), word(0)]);
+    let capture = [1, 2, 10].into_iter().fold(host(&[(7, 7, 0)]), socket);
+    for (condition, expected) in [
+        ("fd.ip != 2001:db8::1", &["ipv4", "ipv6"][..]),
+        ("fd.net != 10.0.0.0/8", &["ipv4", "ipv6"]),
+        ("fd.ip = 0.0.0.0", &["ipv4"]),
+        ("fd.ip = 10.0.0.1", &[]),
+    ] {
+        check_matching(capture.clone(), condition, &["fd.type"], expected);
     }
 }

@@ -1,8 +1,13 @@
 //! `fd.*`.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::{EventView, on_demand};
 use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role, Socket, kinds};
+
+/// The descriptor that stands for the current directory.
+const AT_FDCWD: i64 = -100;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
@@ -21,10 +26,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         _ => {}
     }
     let fd = view.event.fd.as_ref()?;
+    // As in Falco, -1 for every failed call.
+    let number = if fd.number == AT_FDCWD { fd.number } else { fd.number.max(-1) };
     match id {
-        // As in Falco, -1 for every failed call.
-        FieldId::FdNum => return Some(Value::Signed(fd.number.max(-1))),
-        FieldId::FdUid => return Some(Value::owned(format!("{}{}", view.event.thread_id, fd.number.max(-1)))),
+        FieldId::FdNum => return Some(Value::Signed(number)),
+        FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
         _ => {}
     }
     let kind = fd.kind?;
@@ -54,6 +60,17 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 pub(super) fn network<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
     let fd = view.event.fd.as_ref().filter(|fd| fd.kind.is_some())?;
     end(fd.socket.as_ref()?, id)
+}
+
+/// Returns `0.0.0.0` or `::` for an IP socket that is neither bound nor connected.
+pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
+    let fd = view.event.fd.as_ref()?;
+    fd.socket.as_ref().filter(|socket| socket.local.is_none() && socket.remote.is_none())?;
+    match fd.kind {
+        Some(FdKind::Ipv4) => Some(Ipv4Addr::UNSPECIFIED.into()),
+        Some(FdKind::Ipv6) => Some(Ipv6Addr::UNSPECIFIED.into()),
+        _ => None,
+    }
 }
 
 /// Returns a field of one end of a socket.

@@ -137,7 +137,11 @@ impl Fields for EventView<'_> {
             (FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName, _) => {
                 on_demand::any_host_name(*self, field.id, test)
             }
-            (FieldId::FdIp | FieldId::FdNet, _) => ends().flatten().any(|end| test(&Value::Address(end.address))),
+            (FieldId::FdIp | FieldId::FdNet, _) => {
+                let mut addresses =
+                    ends().flatten().map(|end| end.address).chain(descriptor::unspecified_address(*self));
+                addresses.any(|address| test(&Value::Address(address)))
+            }
             (FieldId::FdPort | FieldId::FdProto, _) => {
                 ends().flatten().any(|end| test(&Value::Unsigned(end.port.into())))
             }

@@ -117,7 +117,8 @@ impl Descriptor {
             }
             DescriptorTarget::Server { address, l4 } => {
                 found.l4 = protocol(*l4);
-                found.role = Role::Server;
+                // Clients bind UDP sockets too. The first message shows the role.
+                found.role = if found.l4 == L4Protocol::Tcp { Role::Server } else { Role::Unknown };
                 found.ends = Ends::Bound(endpoint(*address));
                 found.name = endpoint_text(endpoint(*address)).into();
             }

@@ -141,7 +141,7 @@ impl CaptureState {
         let tid = call.event.tid;
         // A new thread is added by its own event. For a context switch, the thread is not needed.
         let adds_itself = matches!(call.row.name, "clone" | "clone3" | "fork" | "vfork" | "switch");
-        let has_thread = !call.row.is_stateless() && tid >= 0;
+        let has_thread = !call.row.is_stateless() && !call.is_inventory() && call.row.name != "asyncevent" && tid >= 0;
         if has_thread && !adds_itself && self.threads.get(tid).is_none() {
             self.threads.insert(Thread::unknown(tid));
             self.processes.clear();
@@ -175,7 +175,7 @@ impl CaptureState {
     pub(super) fn is_local(&self, tid: i64, end: Endpoint) -> bool {
         let container = self.threads.get(tid).and_then(|thread| self.containers.lookup(&thread.cgroups));
         if let Some(own) = container.and_then(|container| container.ip) {
-            return own.parse() == Ok(end.address);
+            return end.address.is_loopback() || own.parse() == Ok(end.address);
         }
         self.interfaces.has(end.address)
     }
@@ -193,7 +193,7 @@ fn used_fd(call: Call<'_>) -> i64 {
         "dup" | "dup2" | "dup3" => call.result(),
         _ if named.is_some() => named,
         _ if call.row.creates_fd() => call.result(),
-        _ => None,
+        _ => call.number("dirfd").or_else(|| call.number("linkdirfd")),
     }
     .unwrap_or(-1)
 }
