@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 /// Byte offset in the condition text.
 pub type Offset = usize;
 
@@ -173,8 +175,8 @@ impl Right {
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The value without quotes and escapes.
-    pub bytes: Vec<u8>,
+    /// The value without quotes and escapes. An IPv4 address needs no allocation.
+    pub bytes: SmallVec<[u8; 16]>,
 }
 
 impl Literal {

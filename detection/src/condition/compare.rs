@@ -12,6 +12,9 @@ use super::glob::Glob;
 use super::path_prefix::PrefixSet;
 use crate::field::Value;
 
+/// The items of a longer list are not copied to indexes and kernel filters: that would multiply its memory.
+pub(crate) const COPIED_ITEMS_MAX: usize = 10_000;
+
 /// An order relation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Relation {
@@ -82,9 +85,9 @@ pub(super) enum Comparison {
     Bool(bool),
     /// One of several booleans.
     BoolIn(Vec<bool>),
-    /// An IP address in (`true`) or not in (`false`) the set.
-    Address(FxHashSet<IpAddr>, bool),
-    /// An IP address in (`true`) or not in (`false`) one of the networks.
+    /// An IP address in (`true`) or not in (`false`) the sorted list.
+    Address(Vec<IpAddr>, bool),
+    /// An IP address in (`true`) or not in (`false`) one of the networks, which are sorted and disjoint.
     Network(Vec<IpNet>, bool),
 }
 
@@ -155,7 +158,7 @@ impl Comparison {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain text")]
         match test {
             TextTest::Order(Relation::Equal, text) => patterns.push(Pattern::Exact(text)),
-            TextTest::In(set) => patterns.extend(set.iter().map(Pattern::Exact)),
+            TextTest::In(set) if set.len() <= COPIED_ITEMS_MAX => patterns.extend(set.iter().map(Pattern::Exact)),
             TextTest::StartsWith(text) if !text.is_empty() => patterns.push(Pattern::Prefix(text)),
             TextTest::EndsWith(text) if !text.is_empty() => patterns.push(Pattern::Within(text)),
             TextTest::Contains(finder) if !finder.needle().is_empty() => {
@@ -180,9 +183,10 @@ impl Comparison {
             (Self::FloatIn(set), Value::Float(value)) => set.contains(value),
             (Self::Bool(wanted), Value::Bool(value)) => wanted == value,
             (Self::BoolIn(set), Value::Bool(value)) => set.contains(value),
-            (Self::Address(set, wanted), Value::Address(address)) => set.contains(address) == *wanted,
+            (Self::Address(list, wanted), Value::Address(address)) => list.binary_search(address).is_ok() == *wanted,
             (Self::Network(networks, wanted), Value::Address(address)) => {
-                networks.iter().any(|network| network.contains(address)) == *wanted
+                let before = &networks[..networks.partition_point(|network| network.addr() <= *address)];
+                before.last().is_some_and(|network| network.contains(address)) == *wanted
             }
             _ => false,
         }

@@ -52,8 +52,9 @@ pub(super) fn constants(
             _ => Comparison::BoolIn(literals.iter().map(truth).collect::<Result<_, _>>()?),
         }),
         FieldType::Address => {
-            let set = literals.iter().map(address).collect::<Result<_, _>>()?;
-            Ok(Comparison::Address(set, operator != Operator::NotEqual))
+            let mut addresses: Vec<IpAddr> = literals.iter().map(address).collect::<Result<_, _>>()?;
+            addresses.sort_unstable();
+            Ok(Comparison::Address(addresses, operator != Operator::NotEqual))
         }
         FieldType::Network => {
             let mut networks: Vec<IpNet> = literals.iter().map(network).collect::<Result<_, _>>()?;
@@ -61,6 +62,9 @@ pub(super) fn constants(
             if matches!(source, Source::Field(FieldRef { id: FieldId::FdNet, .. })) {
                 networks.truncate(1);
             }
+            networks.iter_mut().for_each(|network| *network = network.trunc());
+            networks.sort_unstable();
+            networks.dedup_by(|later, earlier| earlier.contains(&*later));
             Ok(Comparison::Network(networks, operator != Operator::NotEqual))
         }
     }
@@ -72,7 +76,7 @@ fn text_test(operator: Operator, literals: &[Literal], is_text: bool) -> Result<
     }
     if operator.takes_list() {
         let paths = || PrefixSet::new(literals.iter().map(Literal::text));
-        let set = || literals.iter().map(|literal| literal.bytes.clone().into()).collect();
+        let set = || literals.iter().map(|literal| literal.bytes[..].into()).collect();
         return Ok(if operator == Operator::PathMatch { TextTest::PathMatch(paths()) } else { TextTest::In(set()) });
     }
     let Some(literal) = literals.first() else {

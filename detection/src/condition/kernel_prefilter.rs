@@ -2,7 +2,7 @@
 //! match the condition passes them.
 
 use super::ast::Modifier;
-use super::compare::{Comparison, Relation, TextTest};
+use super::compare::{COPIED_ITEMS_MAX, Comparison, Relation, TextTest};
 use super::path_prefix::PrefixSet;
 use super::predicate::{Check, Predicate, Quantified};
 use super::program::{Link, Operation, Program};
@@ -192,7 +192,7 @@ fn text(bytes: &[u8]) -> Option<Text> {
 
 /// Converts the texts; returns `None` if one is not UTF-8.
 fn texts<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
-    set.map(text).collect()
+    set.enumerate().map(|(index, item)| text(item).filter(|_| index < COPIED_ITEMS_MAX)).collect()
 }
 
 fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {

@@ -29,7 +29,7 @@ mod unavailable_fields;
 
 use std::sync::Arc;
 
-pub(crate) use compare::Pattern;
+pub(crate) use compare::{COPIED_ITEMS_MAX, Pattern};
 pub(crate) use compile::{compile, source_of};
 pub(crate) use contradiction::{contradiction, requirements};
 pub(crate) use dependencies::{Dependency, DependencyTarget, dependencies, host_names};

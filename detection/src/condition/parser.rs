@@ -307,7 +307,7 @@ impl<'a> Parser<'a> {
             Some(right) => right,
             // In searches, priorities have an order.
             None => match self.scanner.number().or_else(|| if self.is_search { self.scanner.bare() } else { None }) {
-                Some(number) => Right::Literal(Literal { offset, bytes: number.into() }),
+                Some(number) => Right::Literal(Literal { offset, bytes: number.as_bytes().into() }),
                 None => return Err(self.scanner.error("expected a number")),
             },
         };
@@ -356,7 +356,7 @@ impl<'a> Parser<'a> {
     fn list(&mut self) -> Result<Right, ParseError> {
         let offset = self.scanner.offset();
         if let Some(name) = self.scanner.identifier() {
-            return Ok(Right::List(vec![Literal { offset, bytes: name.into() }]));
+            return Ok(Right::List(vec![Literal { offset, bytes: name.as_bytes().into() }]));
         }
         if !self.scanner.token("(") {
             return Err(self.scanner.error("expected a list: '(' value, ... ')'"));
@@ -382,10 +382,10 @@ impl<'a> Parser<'a> {
     fn literal(&mut self) -> Result<Literal, ParseError> {
         let offset = self.scanner.offset();
         if let Some(bytes) = self.scanner.quoted()? {
-            return Ok(Literal { offset, bytes });
+            return Ok(Literal { offset, bytes: bytes.into() });
         }
         match self.scanner.bare() {
-            Some(text) => Ok(Literal { offset, bytes: text.into() }),
+            Some(text) => Ok(Literal { offset, bytes: text.as_bytes().into() }),
             None => Err(self.scanner.error("expected a value: a quoted string or a bare string")),
         }
     }
@@ -525,10 +525,10 @@ impl<'a> Parser<'a> {
         }
         let offset = self.scanner.offset();
         if let Some(bytes) = self.scanner.quoted()? {
-            return Ok(Argument::Literal(Literal { offset, bytes }));
+            return Ok(Argument::Literal(Literal { offset, bytes: bytes.into() }));
         }
         match self.scanner.number_prefix() {
-            Some(number) => Ok(Argument::Literal(Literal { offset, bytes: number.into() })),
+            Some(number) => Ok(Argument::Literal(Literal { offset, bytes: number.as_bytes().into() })),
             None => Err(self.scanner.error("expected a field, a transformer, a quoted string or a number")),
         }
     }

@@ -395,9 +395,7 @@ fn insert_lists(expression: &mut Expression, lists: &Lists) {
         Expression::Check(check) => {
             if let Test::Compare { right: Right::List(items), .. } = &mut check.test {
                 let insert = |item: Literal| match lists.get(&*item.text()) {
-                    Some(list) => {
-                        list.iter().map(|text| Literal { bytes: text.clone().into_bytes(), ..item }).collect()
-                    }
+                    Some(list) => list.iter().map(|text| Literal { bytes: text.as_bytes().into(), ..item }).collect(),
                     None => vec![item],
                 };
                 *items = std::mem::take(items).into_iter().flat_map(insert).collect();
@@ -493,6 +491,6 @@ fn resolve_priority(literal: &mut Literal) -> Result<(), SearchError> {
         let error = CompileError::new(literal.offset, format!("unknown priority {name}"));
         return Err(CompileError { hint: Some(format!("expected one of {names}")), ..error }.into());
     };
-    literal.bytes = priority.number().to_string().into();
+    literal.bytes = priority.number().to_string().as_bytes().into();
     Ok(())
 }

@@ -8,6 +8,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::availability::MacroPosition;
 use super::describe::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
 use super::item::RuleItem;
+use super::list::Items;
 use super::merge::MergedItems;
 use super::options::{AddedField, Addition, is_enabled};
 use super::report::{Code, Diagnostic, Location};
@@ -16,8 +17,8 @@ use super::source::{File, Scalar, SourceText};
 use super::{LoadOptions, Rule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
-    CompileError, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse, reject_unavailable_fields,
-    required_kinds, unavailable_field_hint,
+    COPIED_ITEMS_MAX, CompileError, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
+    reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
 use crate::event::{EventSource, Text};
 use crate::field::{FieldFlags, FieldId, FieldRef};
@@ -25,6 +26,9 @@ use crate::output::Format;
 
 /// Number of event types above which a condition is expensive. Same limit as in Falco.
 const EVENT_KINDS_MAX: usize = 100;
+
+/// Longer conditions contain a threat feed, and are not parsed again for the lints.
+const LINTED_BYTES_MAX: usize = 1 << 20;
 
 /// Added to the output of every rule, so that an alert always identifies its container and pod.
 const SUGGESTED_OUTPUT: &str = " container_id=%container.id container_name=%container.name \
@@ -38,7 +42,7 @@ const UNKNOWN_MARKS: [&str; 4] =
 /// Builds rules, and holds the lists and macros that they refer to.
 pub(super) struct Builder {
     pub(super) merged: MergedItems,
-    pub(super) lists: Vec<(String, Vec<String>)>,
+    pub(super) lists: Vec<(String, Arc<Items>)>,
     pub(super) macros: FxHashMap<Arc<str>, MacroState>,
     pub(super) used_macros: FxHashSet<Arc<str>>,
     /// The conditions of the macros as written, before lists are substituted.
@@ -159,7 +163,7 @@ impl Builder {
         let condition = self.substitute_lists(condition);
         match self.compile_rule(&item, source, &condition, options) {
             Ok(rule) => {
-                if self.lints && rule.enabled {
+                if self.lints && rule.enabled && condition.text().len() <= LINTED_BYTES_MAX {
                     self.lint(&item);
                 }
                 Some(rule)
@@ -404,6 +408,7 @@ fn collect_paths(expression: &Expression, paths: &mut BTreeSet<Text>) {
         Expression::Check(check) => {
             let literals: &[Literal] = match &check.test {
                 Test::Compare { right: Right::Literal(literal), .. } => std::slice::from_ref(literal),
+                Test::Compare { right: Right::List(items), .. } if items.len() > COPIED_ITEMS_MAX => &[],
                 Test::Compare { right: Right::List(items), .. } => items,
                 Test::Compare { right: Right::Field(_) | Right::Transformer(_), .. } | Test::Exists => &[],
             };

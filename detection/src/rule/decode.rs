@@ -2,6 +2,7 @@
 
 use tiercel_config::closest;
 
+use super::list::Items;
 use super::report::Code;
 use super::yaml::{Node, NodeValue};
 
@@ -60,9 +61,16 @@ pub(super) fn sequence_of(node: &Node) -> Result<&[Node], ItemError> {
 
 /// Returns the texts of a sequence of scalars.
 pub(super) fn texts_of(node: &Node) -> Result<Vec<String>, ItemError> {
-    let text = |item: &Node| item.scalar().map(str::to_owned);
-    let items = sequence_of(node)?.iter();
-    items.map(|item| text(item).ok_or_else(|| ItemError::structure(item, "sequence value is not scalar"))).collect()
+    Ok(items_of(node)?.iter().map(str::to_owned).collect())
+}
+
+/// Returns the items of a list.
+pub(super) fn items_of(node: &Node) -> Result<Items, ItemError> {
+    let mut items = Items::default();
+    for item in sequence_of(node)? {
+        items.push(item.scalar().ok_or_else(|| ItemError::structure(item, "sequence value is not scalar"))?);
+    }
+    Ok(items)
 }
 
 /// Parses a boolean as in YAML 1.1.

@@ -76,7 +76,8 @@ impl MergedItems {
         if !defines && let Some(enabled) = optional(item, "enabled") {
             return self.toggle_rule(subject, known, truth_of(enabled)?);
         }
-        let rule = self.define_rule(subject, order)?;
+        let rule =
+            self.define_rule(subject, order).map_err(|error| with_override_hint(error, item, known.is_some()))?;
         match known {
             None => {
                 self.names.rules.insert(name, self.rules.len());
@@ -282,6 +283,20 @@ impl MergedItems {
         }
         examples
     }
+}
+
+/// Adds a hint if an incomplete rule is probably meant to change an existing one.
+fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemError {
+    let has = |key: &&str| item.get(key).is_some();
+    let required = ["desc", "condition", "output", "priority"];
+    if required.iter().all(has) || !is_known && required.iter().any(has) {
+        return error;
+    }
+    let entry = |key| format!("{key}: {}", if RULE_APPENDABLE.contains(&key) { "append" } else { "replace" });
+    let entries = RULE_REPLACEABLE.into_iter().filter(has).map(entry).collect::<Vec<_>>().join(", ");
+    let order = if is_known { "" } else { ", and load the file that defines it first" };
+    let hint = format!("to change an existing rule, add 'override: {{{entries}}}'{order}");
+    ItemError { hint: error.hint.or((!entries.is_empty()).then_some(hint)), ..error }
 }
 
 /// Replaces the keys that do not support `append`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::list::Items;
 use super::{Rule, RuleSet};
 use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer};
 use crate::condition::{DEPTH_MAX, parse, required_kinds, with_deep_stack};
@@ -41,8 +42,8 @@ pub(super) struct WrittenMacro {
 #[derive(Debug, Clone)]
 pub(super) struct WrittenList {
     pub(super) name: String,
-    pub(super) items: Vec<String>,
-    pub(super) resolved: Vec<String>,
+    pub(super) items: Arc<Items>,
+    pub(super) resolved: Arc<Items>,
 }
 
 /// The macros, lists and requirements in the rule files.
@@ -83,6 +84,15 @@ impl RuleSet {
                 "macros": definitions.macros.iter().map(|it| self.macro_json(it)).collect::<Vec<_>>(),
                 "lists": definitions.lists.iter().map(|it| self.list_json(it)).collect::<Vec<_>>(),
             })
+        })
+    }
+
+    /// Returns the rules and macros, without the lists, which can be very long.
+    pub fn describe_conditions(&self) -> Value {
+        with_deep_stack(|| {
+            let rules = self.rules.iter().map(|rule| self.rule_json(rule));
+            let macros = self.definitions.macros.iter().map(|it| self.macro_json(it));
+            Value::from_iter([("rules", Value::from_iter(rules)), ("macros", Value::from_iter(macros))])
         })
     }
 
@@ -143,12 +153,12 @@ impl RuleSet {
     }
 
     fn list_json(&self, written: &WrittenList) -> Value {
-        let items = written.items.iter().cloned().collect();
+        let items = written.items.iter().map(str::to_owned).collect();
         json!({
-            "info": {"name": written.name, "items": written.items},
+            "info": {"name": written.name, "items": written.items.iter().collect::<Vec<_>>()},
             "details": {
                 "lists": self.lists_among(&items),
-                "items_compiled": written.resolved,
+                "items_compiled": written.resolved.iter().collect::<Vec<_>>(),
                 "plugins": plugins([].into_iter()),
             },
         })

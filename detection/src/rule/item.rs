@@ -1,8 +1,11 @@
 //! Lists, macros and rules as defined in the files, after all redefinitions.
 
+use std::sync::Arc;
+
 use super::Examples;
 use super::decode::{ItemError, scalar_of};
 use super::exception::Exception;
+use super::list::Items;
 use super::report::Code;
 use super::source::{Scalar, SourceText};
 use super::yaml::Node;
@@ -25,7 +28,7 @@ pub(super) struct Order {
 pub(super) struct ListItem {
     pub(super) name: Scalar,
     pub(super) order: Order,
-    pub(super) items: Vec<String>,
+    pub(super) items: Arc<Items>,
     pub(super) used: bool,
 }
 

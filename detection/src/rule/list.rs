@@ -1,21 +1,47 @@
-//! Substitutes lists in conditions.
+//! The items of lists, and their substitution in conditions.
 
 use std::ops::Range;
 
 use super::source::SourceText;
 
+/// The items of a list in one buffer. A threat feed has a million of them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Items {
+    text: String,
+    ends: Vec<usize>,
+}
+
+impl Items {
+    pub(super) fn push(&mut self, item: &str) {
+        self.text.push_str(item);
+        self.ends.push(self.text.len());
+    }
+
+    pub(super) fn append(&mut self, other: &Self) {
+        other.iter().for_each(|item| self.push(item));
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+        self.ends.iter().scan(0, |start, end| Some(&self.text[std::mem::replace(start, *end)..*end]))
+    }
+}
+
 /// Replaces each standalone occurrence of `name` with the items. For an empty list, an adjacent comma is removed.
 /// Returns `None` if the name does not occur.
-pub(super) fn substitute(text: &SourceText, name: &str, items: &[String]) -> Option<SourceText> {
+pub(super) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
     if ranges.is_empty() {
         return None;
     }
-    if items.is_empty() {
+    if items.ends.is_empty() {
         ranges.iter_mut().for_each(|range| *range = with_comma(text.text(), range.clone()));
     }
-    let quoted: Vec<String> = items.iter().map(|item| quote(item)).collect();
-    Some(text.replace(&ranges, &quoted.join(", ")))
+    let mut joined = String::with_capacity(items.text.len() + 2 * items.ends.len());
+    for (index, item) in items.iter().enumerate() {
+        joined.push_str(if index == 0 { "" } else { ", " });
+        joined.push_str(&quote(item));
+    }
+    Some(text.replace(&ranges, &joined))
 }
 
 /// Quotes an item that contains a space, unless it is already quoted.

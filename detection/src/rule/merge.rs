@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::decode::{ItemError, optional, required, text_of, texts_of, truth_of, unknown_keys};
+use super::decode::{ItemError, items_of, optional, required, text_of, truth_of, unknown_keys};
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::report::{Code, Diagnostic, FileReport, Location};
 use super::requirement;
@@ -70,7 +70,14 @@ impl MergedItems {
                 Some(items) => items.iter().for_each(|item| self.add_item(&file, item)),
                 None => {
                     let message = "Rules content is not yaml array of objects".to_owned();
-                    self.report(&file, document.offset, Code::YamlValidate, message, None, Vec::new());
+                    self.report(
+                        &file,
+                        document.offset,
+                        Code::YamlValidate,
+                        message,
+                        wrapper_hint(document),
+                        Vec::new(),
+                    );
                 }
             }
         }
@@ -194,12 +201,12 @@ impl MergedItems {
         let overrides =
             optional(item, "override").map(|it| Overrides::decode(it, item, "list", &["items"], &["items"]));
         let append = append || overrides.transpose()?.is_some_and(|overrides| overrides.appends());
-        let items = texts_of(required(item, "items")?)?;
+        let items = Arc::new(items_of(required(item, "items")?)?);
         let scalar = Scalar::new(subject.file, item.get("list").unwrap_or(item));
         match (self.names.lists.get(&name), append) {
             (Some(index), true) => {
                 let list = &mut self.lists[*index];
-                list.items.extend(items);
+                Arc::make_mut(&mut list.items).append(&items);
                 list.order.visibility = order.visibility;
             }
             (Some(index), false) => {
@@ -258,4 +265,18 @@ impl MergedItems {
         text_of(node)?;
         Ok(SourceText::new(Scalar::new(subject.file, node)))
     }
+}
+
+/// Recognises other documents that contain or name rules, and are taken for a rule file.
+fn wrapper_hint(document: &Node) -> Option<String> {
+    let hint = document.entries().iter().find_map(|(key, _)| match key.scalar()? {
+        "customRules" => {
+            Some("these are values of a Helm chart; a rule file is the text below a name in 'customRules'")
+        }
+        "apiVersion" => Some("this is a Kubernetes object; a rule file is the text below a name in its 'data'"),
+        "rules_file" | "rules_files" => Some("this is a configuration of Falco; load the files that it names"),
+        "rule" | "macro" | "list" => Some("each item of a rule file begins with '- '"),
+        _ => None,
+    });
+    hint.map(str::to_owned)
 }

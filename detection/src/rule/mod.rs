@@ -163,11 +163,16 @@ impl RuleSet {
 
     /// Finds valid rules that are probably wrong, for example rules that never match. Reports only what can be proved.
     pub fn lint(files: &[RuleFile], options: &LoadOptions) -> Vec<Diagnostic> {
-        with_deep_stack(|| Self::lint_here(files, options))
+        Self::check(files, options).1
     }
 
-    fn lint_here(files: &[RuleFile], options: &LoadOptions) -> Vec<Diagnostic> {
-        let (rules, _, mut lints) = Self::load_and_lint(files, options, true);
+    /// Returns the report of [`RuleSet::load`] and the result of [`RuleSet::lint`], but reads the files only once.
+    pub fn check(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
+        with_deep_stack(|| Self::check_here(files, options))
+    }
+
+    fn check_here(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
+        let (rules, report, mut lints) = Self::load_and_lint(files, options, true);
         for lint in lint::of_all(&rules, files) {
             // If a rule never matches, only the first reason is reported.
             let rule = lint.rule();
@@ -175,7 +180,7 @@ impl RuleSet {
                 lints.push(lint);
             }
         }
-        lints
+        (report, lints)
     }
 
     fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> (Self, LoadReport, Vec<Diagnostic>) {

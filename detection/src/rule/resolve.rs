@@ -54,17 +54,22 @@ impl Builder {
         self.lists = lists
             .iter()
             .map(|list| {
-                let mut items = Vec::new();
-                for item in &list.items {
-                    match place.get(item.as_str()).filter(|at| lists[**at].order.index < list.order.visibility) {
+                let name = list.name.value().to_owned();
+                let inner = |item| place.get(item).filter(|at| lists[**at].order.index < list.order.visibility);
+                if list.items.iter().all(|item| inner(item).is_none()) {
+                    return (name, Arc::clone(&list.items));
+                }
+                let mut items = list::Items::default();
+                for item in list.items.iter() {
+                    match inner(item) {
                         Some(at) => {
                             used.push(*at);
-                            items.extend(lists[*at].items.iter().cloned());
+                            items.append(&lists[*at].items);
                         }
-                        None => items.push(item.clone()),
+                        None => items.push(item),
                     }
                 }
-                (list.name.value().to_owned(), items)
+                (name, Arc::new(items))
             })
             .collect();
         used.into_iter().for_each(|at| self.merged.lists[at].used = true);

@@ -463,3 +463,38 @@ fn default_rules_pass_their_examples() {
     let unproven: Vec<&str> = unproven.map(|rule| &*rule.name).collect();
     assert!(unproven.is_empty(), "rules without examples in both lists: {unproven:?}");
 }
+
+#[test]
+fn common_mistakes_have_a_hint() {
+    let original = rule("evt.type = open");
+    let exceptions = "- rule: test_rule\n  exceptions: [{name: e, values: [a]}]\n";
+    for (text, expected) in [
+        ("customRules:\n  my.yaml: |-\n    - rule: r\n".to_owned(), "values of a Helm chart"),
+        ("apiVersion: v1\nkind: ConfigMap\n".to_owned(), "Kubernetes object"),
+        ("rules_files: [a.yaml]\n".to_owned(), "configuration of Falco"),
+        ("rule: r\ndesc: d\n".to_owned(), "begins with '- '"),
+        (format!("{original}{exceptions}"), "add 'override: {exceptions: append}'"),
+        (format!("{original}- {{rule: test_rule, condition: and x, priority: INFO}}"), "append, priority: replace}'"),
+        (exceptions.to_owned(), "load the file that defines it first"),
+    ] {
+        let (_, report) = RuleSet::load(&[RuleFile { name: "rules.yaml".into(), text }], &LoadOptions::default());
+        assert!(
+            report.errors().any(|error| error.hint.as_ref().is_some_and(|hint| hint.contains(expected))),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn evt_around_supports_only_equality() {
+    for test in ["!= 5", "< 5", ">= 5", "in (5)"] {
+        let expected = "LOAD_ERR_COMPILE_CONDITION: filter error: evt.around supports only '='";
+        check_load(&rule(&format!("evt.type = open and evt.around[1] {test}")), expected);
+    }
+}
+
+#[test]
+fn aliases_cannot_multiply_a_file() {
+    let levels: String = (1..30).map(|level| format!("- &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
+    assert!(load(&format!("- &a0 [x]\n{levels}")).starts_with("LOAD_ERR_YAML_PARSE"));
+}

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::{DuplicateKeyPolicy, Options, Spanned};
+use serde_saphyr::{Budget, DuplicateKeyPolicy, Options, Spanned};
 
 pub use crate::scalar::offset_in;
 
@@ -57,14 +57,23 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
 }
 
 pub(crate) fn parse_with(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Vec<Node>, SyntaxError> {
-    let options: Options = serde_saphyr::options! { duplicate_keys: duplicate_keys };
-    let documents: Vec<Spanned<Parsed>> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+    let options: Options = serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: Some(budget(text)) };
+    let documents: Vec<Placed> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         // Errors of the scanner count characters only.
         let characters = error.location().map_or(0, |location| bytes(Some(location.span().offset())));
         let offset = text.char_indices().nth(characters).map_or(text.len(), |(offset, _)| offset);
         SyntaxError { offset, message: error.without_snippet().to_string() }
     })?;
     Ok(documents.into_iter().map(|document| node(document, text)).collect())
+}
+
+/// Returns limits that grow with the text: they are meant for aliases that multiply it, and not for long lists.
+fn budget(text: &str) -> Budget {
+    let mut budget = Budget::default();
+    budget.max_nodes += text.len();
+    budget.max_events += text.len();
+    budget.max_total_scalar_bytes += text.len();
+    budget
 }
 
 impl Node {
@@ -104,14 +113,27 @@ enum Parsed {
     Text(String),
     /// A number or truth value, whose text is in the file.
     Typed,
-    Sequence(Vec<Spanned<Parsed>>),
-    Mapping(Vec<(Spanned<Parsed>, Spanned<Parsed>)>),
+    Sequence(Vec<Placed>),
+    Mapping(Vec<(Placed, Placed)>),
 }
 
-fn node(parsed: Spanned<Parsed>, text: &str) -> Node {
-    let span = parsed.defined.span();
-    let (offset, length) = (bytes(span.byte_offset()), bytes(span.byte_len()));
-    let value = match parsed.value {
+/// A parsed node with its position. It has the size of a [`Node`], which is much smaller than [`Spanned`].
+struct Placed {
+    offset: usize,
+    length: usize,
+    parsed: Parsed,
+}
+
+impl<'de> Deserialize<'de> for Placed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let spanned = Spanned::<Parsed>::deserialize(deserializer)?;
+        let span = spanned.defined.span();
+        Ok(Self { offset: bytes(span.byte_offset()), length: bytes(span.byte_len()), parsed: spanned.value })
+    }
+}
+
+fn node(Placed { offset, length, parsed }: Placed, text: &str) -> Node {
+    let value = match parsed {
         Parsed::Null => NodeValue::Null,
         Parsed::Text(scalar) => NodeValue::Scalar(scalar),
         Parsed::Typed => NodeValue::Scalar(text.get(offset..offset + length).unwrap_or_default().trim().to_owned()),

@@ -101,8 +101,7 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let files = rules::read(files)?;
     let options = LoadOptions { recorded: Some(recorded_kinds()), ..LoadOptions::default() };
-    let (set, report) = RuleSet::load(&files, &options);
-    let lints = RuleSet::lint(&files, &options);
+    let (report, lints) = RuleSet::check(&files, &options);
     if json {
         let mut result = report.to_json();
         result["lints"] = lints.iter().map(Diagnostic::to_json).collect();
@@ -116,8 +115,8 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     }
     let (errors, warnings) = (report.errors().count(), report.warnings().count());
     match report.is_ok() {
-        true => writeln!(out, "ok, {} rules", set.rules().len())?,
-        false => writeln!(out, "{errors} errors, {warnings} warnings, {} valid rules", set.rules().len())?,
+        true => writeln!(out, "ok, {} rules", report.rules_loaded)?,
+        false => writeln!(out, "{errors} errors, {warnings} warnings, {} valid rules", report.rules_loaded)?,
     }
     Ok(report.is_ok())
 }

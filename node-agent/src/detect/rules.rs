@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tiercel_detection::event::KindSet;
 use tiercel_detection::rule::Diagnostic;
@@ -18,8 +18,11 @@ use super::builtin;
 use crate::capture::syscall::recorded_kinds;
 use crate::config::{CaptureSource, RulesConfig};
 
-/// Largest rule file. All official files together have 140 kB.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70 MB.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+
+/// Longest expanded condition that the cluster gets. Longer ones contain a threat feed.
+const DESCRIBED_BYTES_MAX: usize = 128 << 10;
 
 /// The result of loading rule files.
 #[derive(Debug)]
@@ -37,7 +40,10 @@ pub struct LoadedRules {
 impl LoadedRules {
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
-        let mut document = self.rules.describe(None);
+        let mut document = self.rules.describe_conditions();
+        for items in ["rules", "macros"] {
+            document[items].as_array_mut().into_iter().flatten().for_each(shorten_condition);
+        }
         let described = document["rules"].as_array_mut().into_iter().flatten();
         for (described, rule) in described.zip(self.rules.rules()) {
             described["position"] = json!({"file": rule.position.file, "line": rule.position.line});
@@ -45,6 +51,15 @@ impl LoadedRules {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
         serde_json::to_writer(&mut gzip, &document).expect("writing to memory does not fail");
         gzip.finish().expect("writing to memory does not fail").into()
+    }
+}
+
+/// Replaces a very long condition with its digest, so that the cluster still shows whether nodes differ.
+fn shorten_condition(item: &mut Value) {
+    if let Value::String(condition) = &mut item["details"]["condition_compiled"]
+        && condition.len() > DESCRIBED_BYTES_MAX
+    {
+        *condition = format!("({} bytes, SHA-256 {})", condition.len(), sha256(condition.as_bytes()));
     }
 }
 
@@ -197,6 +212,9 @@ pub(super) fn sha256(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+    use tiercel_detection::{Engine, OutputContext};
+
     use super::*;
 
     #[test]
@@ -229,6 +247,36 @@ mod tests {
         };
         assert!(check(true));
         assert!(!check(false));
+    }
+
+    /// Together the lists have more items than the YAML parser accepts by default.
+    #[test]
+    fn threat_feeds_are_loaded_and_described() {
+        let mut text = String::new();
+        for (field, pattern, more, fires, quiet) in [
+            ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
+            ("fd.snet", "10.#.9/25", "10.200.0.0/16, '::/0'", "10.200.3.200", "10.201.3.200"),
+            ("proc.name", "miner-#", "a b", "miner-0.0", "miner-0"),
+            ("proc.exepath", "/opt/#", "/", "/opt/255.255", "/opt/256.0"),
+        ] {
+            let item = |number: u32| pattern.replace('#', &format!("{}.{}", number % 256, number / 256));
+            let items = (0..1 << 16).map(item).collect::<Vec<_>>().join(", ");
+            let example = |value| format!("[{{evt.type: connect, {field}: {value}}}]");
+            text += &format!(
+                "- list: {field}s\n  items: [{items}, {more}]\n\
+                 - {{rule: {field}, desc: d, condition: evt.type = connect and {field} in ({field}s), output: o, \
+                 priority: INFO, examples: {{fires: {}, quiet: {}}}}}\n",
+                example(fires),
+                example(quiet)
+            );
+        }
+        let config = crate::config::Config::parse("", "", [], "host").unwrap().rules;
+        let loaded = compile(&[RuleFile { name: "feeds.yaml".into(), text }], &config, None);
+        assert!(loaded.report.is_ok(), "{}", loaded.report);
+        assert!(loaded.description().len() < tiercel_proto::RULES_BYTES_MAX);
+        assert!(loaded.rules.literal_paths().is_empty(), "they would displace the paths of other rules");
+        let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: Default::default() };
+        assert_eq!(Engine::new(loaded.rules, context).check_examples(), (8, Vec::new()));
     }
 
     #[test]
