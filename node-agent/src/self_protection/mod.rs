@@ -4,6 +4,7 @@ pub mod actor;
 mod file_watch;
 mod incident;
 mod incident_log;
+mod limits;
 mod monitor;
 mod offending_process;
 pub mod privileges;

@@ -1,21 +1,25 @@
 //! Detects that the previous run of the agent was killed. An agent cannot report a SIGKILL before it is killed.
 //!
 //! A file in the state directory exists while the agent runs. Its modification time is the last heartbeat. A clean shutdown
-//! removes it.
+//! removes it. It contains the boot ID, and in a second line the resource limits.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, OutputContext, Priority};
 
-use super::incident::Incident;
+use super::incident::{Incident, TamperAction};
+use super::limits::Limits;
 use crate::internal_alert::{self, number};
 
 const FILE_NAME: &str = "running";
+
+/// The limits are padded to this length, so that one write replaces them.
+const LIMITS_BYTES: usize = 200;
 
 const RULE: &str = "Tiercel internal: monitoring gap";
 
@@ -24,6 +28,7 @@ const RULE: &str = "Tiercel internal: monitoring gap";
 pub(super) struct RunMarker {
     file: File,
     path: PathBuf,
+    limits_offset: u64,
 }
 
 /// An earlier run without a clean shutdown.
@@ -32,6 +37,8 @@ pub(super) struct UncleanShutdown {
     last_heartbeat: Timestamp,
     /// The machine has not rebooted since.
     is_same_boot: bool,
+    /// The limit that it has probably exceeded.
+    limit: Option<String>,
 }
 
 impl RunMarker {
@@ -49,11 +56,14 @@ impl RunMarker {
         })?;
         let mut previous = String::new();
         file.read_to_string(&mut previous)?;
-        let is_same_boot = previous.trim() == boot_id;
+        let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
+        let is_same_boot = previous_boot_id == boot_id;
+        let limits = serde_json::from_str::<Limits>(limits).ok().filter(|_| is_same_boot);
         let last_heartbeat = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
             last_heartbeat: Timestamp(u64::try_from(last_heartbeat.as_nanos()).unwrap_or(u64::MAX)),
             is_same_boot,
+            limit: limits.and_then(|limits| limits.exceeded(&Limits::read()?)),
         });
         if !is_same_boot {
             file.set_len(0)?;
@@ -61,7 +71,9 @@ impl RunMarker {
             writeln!(file, "{boot_id}")?;
             file.sync_all()?;
         }
-        Ok((Self { file, path }, unclean))
+        let marker = Self { file, path, limits_offset: boot_id.len() as u64 + 1 };
+        marker.beat()?;
+        Ok((marker, unclean))
     }
 
     /// Returns a number that identifies the state directory on this machine.
@@ -71,7 +83,8 @@ impl RunMarker {
 
     /// Records a heartbeat.
     pub(super) fn beat(&self) -> io::Result<()> {
-        self.file.set_modified(SystemTime::now())
+        let limits = serde_json::to_string(&Limits::read())?;
+        self.file.write_all_at(format!("{limits:LIMITS_BYTES$}").as_bytes(), self.limits_offset)
     }
 
     /// Removes the marker during a clean shutdown.
@@ -86,7 +99,7 @@ impl UncleanShutdown {
         let seconds = now.0.saturating_sub(self.last_heartbeat.0).div_ceil(1_000_000_000);
         let mut fields = vec![number("interval_start_ns", self.last_heartbeat.0), number("interval_end_ns", now.0)];
         let signal = last_signal.filter(|_| self.is_same_boot);
-        let cause = match (signal, self.is_same_boot) {
+        let mut cause = match (signal, self.is_same_boot) {
             (Some(signal), _) => {
                 fields.extend(signal.fields());
                 format!("{}.", signal.sentence())
@@ -94,6 +107,11 @@ impl UncleanShutdown {
             (None, true) => "The agent was killed or crashed.".to_owned(),
             (None, false) => "The machine has rebooted.".to_owned(),
         };
+        let is_from_kernel =
+            |signal: &Incident| matches!(signal.action, TamperAction::Signal { from_kernel: true, .. });
+        if let Some(limit) = self.limit.as_ref().filter(|_| signal.is_none_or(is_from_kernel)) {
+            cause = format!("{cause} The probable cause is {limit}.");
+        }
         let message = format!("{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}");
         let priority = if self.is_same_boot { Priority::Critical } else { Priority::Warning };
         internal_alert::alert(context, RULE, priority, &message, fields, now)

@@ -1,0 +1,83 @@
+//! The resource limits of the agent, to explain after a restart why the kernel has killed it.
+
+use std::fs;
+use std::path::Path;
+
+use procfs::process::{LimitValue, Process};
+use serde::{Deserialize, Serialize};
+
+/// CPU time that the threads of the agent can use between two heartbeats.
+const CPU_MARGIN_SECONDS: u64 = 8;
+
+/// cgroup v1 shows no limit as a number near 2^63.
+const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
+
+/// Limits and usage at one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Limits {
+    cpu_seconds: u64,
+    cpu_seconds_max: Option<u64>,
+    memory_bytes_max: Option<u64>,
+    /// Processes of the whole host that the OOM killer has killed. The counter of the cgroup is gone after a restart.
+    oom_kills: u64,
+}
+
+impl Limits {
+    /// Reads the current values.
+    pub(super) fn read() -> Option<Self> {
+        let agent = Process::myself().ok()?;
+        let stat = agent.stat().ok()?;
+        let cpu_seconds_max = match agent.limits().ok()?.max_cpu_time.soft_limit {
+            LimitValue::Value(seconds) => Some(seconds),
+            LimitValue::Unlimited => None,
+        };
+        let counters = fs::read_to_string("/proc/vmstat").ok()?;
+        Some(Self {
+            cpu_seconds: (stat.utime + stat.stime) / procfs::ticks_per_second(),
+            cpu_seconds_max,
+            memory_bytes_max: agent.cgroups().ok()?.0.iter().filter_map(memory_limit).min(),
+            oom_kills: counters.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?,
+        })
+    }
+
+    /// Returns which limit has probably ended the run with these last values, and the solution.
+    pub(super) fn exceeded(&self, now: &Self) -> Option<String> {
+        if let Some(limit) = self.cpu_seconds_max.filter(|limit| self.cpu_seconds + CPU_MARGIN_SECONDS >= *limit) {
+            return Some(format!("its CPU time limit of {limit} s; remove `LimitCPU` or `ulimit -t`"));
+        }
+        (now.oom_kills > self.oom_kills).then(|| match self.memory_bytes_max {
+            Some(bytes) => format!(
+                "the OOM killer, with a memory limit of {} MiB; increase `MemoryMax` or `resources.limits.memory`",
+                bytes >> 20
+            ),
+            None => "the OOM killer; check the memory of the host and the limit of the agent's container".to_owned(),
+        })
+    }
+}
+
+/// Returns the lowest limit of a cgroup and its parents.
+fn memory_limit(cgroup: &procfs::ProcessCGroup) -> Option<u64> {
+    let (root, file) = match cgroup.controllers.concat().as_str() {
+        "" if cgroup.hierarchy == 0 => ("/sys/fs/cgroup", "memory.max"),
+        "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        _ => return None,
+    };
+    let limit = |path: &Path| fs::read_to_string(format!("{root}{}/{file}", path.display())).ok()?.trim().parse().ok();
+    Path::new(&cgroup.pathname).ancestors().filter_map(limit).filter(|bytes| *bytes < UNLIMITED_BYTES_MIN).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_limit_that_was_reached_is_named() {
+        let last = Limits { cpu_seconds: 5, cpu_seconds_max: Some(60), memory_bytes_max: Some(64 << 20), oom_kills: 2 };
+        let after_oom = Limits { oom_kills: 3, ..Limits::default() };
+        assert_eq!(last.exceeded(&last), None);
+        assert!(last.exceeded(&after_oom).unwrap().contains("OOM killer, with a memory limit of 64 MiB"));
+        assert!(Limits { memory_bytes_max: None, ..last }.exceeded(&after_oom).unwrap().contains("memory of the host"));
+        assert!(Limits { cpu_seconds: 59, ..last }.exceeded(&last).unwrap().contains("CPU time limit of 60 s"));
+    }
+}
