@@ -62,6 +62,7 @@ need_packages() {
     need lxc-execute lxc
     need systemd-nspawn systemd-container
     need busybox busybox-static
+    [ -d /var/lib/extrausers ] || missing+=(libnss-extrausers)
     need nc netcat-openbsd
     need ncat ncat
     need ip iproute2

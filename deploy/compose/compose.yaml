@@ -45,7 +45,7 @@ services:
     pid: host
     cgroup: host
     cap_drop: [ALL]
-    cap_add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN]
+    cap_add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
       TIERCEL_AGENT__NODE__NAME: ${HOSTNAME:-docker-host}

@@ -58,7 +58,7 @@ uplink:
 
 outputs:
   stdout: {enabled: false, format: text}
-  file: {enabled: false, path: /var/log/tiercel/alerts.json, format: json}    # SIGUSR1 reopens it
+  file: {enabled: false, path: /var/log/tiercel/alerts.json, format: json}    # created again after log rotation
   syslog: {enabled: false, socket: /dev/log, format: text}    # the severity is the priority, the facility is user
   # Starts the command for each alert, or once for all (keep_alive). It is killed after the timeout.
   program: {enabled: false, command: "logger -t alerts", keep_alive: false, timeout: 5s, format: json}

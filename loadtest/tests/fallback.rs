@@ -97,7 +97,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     agent.terminate().unwrap();
     agent.restart().unwrap();
 
-    // After rotation, SIGUSR1 makes the agent reopen the file; the signal is handled asynchronously.
+    // After rotation the agent opens a new file. The signal of logrotate does not end it.
     std::fs::rename(&setup.output, setup.rotated()).unwrap();
     kill(Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()), Signal::SIGUSR1).unwrap();
     let mut count = 1;

@@ -17,6 +17,8 @@ use crate::clock::now;
 use crate::config::{CaptureSource, Config, DEFAULT_PATH, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor, Finish, InternalAlert, RuleSubscribers};
 use crate::detect::{Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
+use crate::enrich::name_service::NameService;
+use crate::enrich::name_service::helper::Helper;
 use crate::input::{Input, kernel_options};
 use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
@@ -49,7 +51,9 @@ pub fn run(config: Config, file: Option<&Path>) -> anyhow::Result<()> {
     let files = FileWatch::open(&config, file.unwrap_or(Path::new(DEFAULT_PATH)));
     let rule_writers = RuleWriters::open();
     capture::raise_locked_memory_limit();
+    let helper = Helper::start();
     privileges::restrict(&config)?;
+    NameService::start(helper);
     let runtime = || {
         runtime::Builder::new_multi_thread()
             .worker_threads(RUNTIME_THREADS)
@@ -86,6 +90,7 @@ async fn run_stages(
     let started = Instant::now();
     let state_directory = config.state_directory();
     let (mut shutdown_signal, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
+    shutdown::ignore_rotation_signal().context("failed to register signal handlers")?;
     let metrics = metrics::install().context("failed to install the metrics recorder")?;
     let recorded = rules::recorded_by(&config.capture.source);
     let watch = RuleWatch::new(config.rules.files.clone());
@@ -95,7 +100,6 @@ async fn run_stages(
     let input = open_input(&config, &rules.rules)?;
     let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
     let fallback = start_fallback(config.uplink.as_ref())?;
-    let reopeners = [outputs.reopener()].into_iter().chain(fallback.as_ref().map(Fallback::reopener)).collect();
     let uplink = config.uplink.as_ref().map(|uplink| start_uplink(uplink, fallback)).transpose()?;
 
     let mut supervision = Supervision { failure, shutdown_report: Arc::default(), readiness: Readiness::default() };
@@ -162,7 +166,6 @@ async fn run_stages(
         context: input.context,
         state: rules_state.clone(),
         detect: detect.clone(),
-        reopeners,
         writers: self_protection.clone().map(Addr::recipient),
     };
     reloader.start().await?;
@@ -173,7 +176,7 @@ async fn run_stages(
         refresh: refresh(uplink.clone()),
         rules: Some(Box::new(move || rules_state.to_json())),
     };
-    let server = status::serve(config.webserver_listen, status)?;
+    let server = status::serve(config.webserver_listen, status);
     capture::release_free();
     status::publish_identity(&config.node_name, input.engine_name, input.boot_ns);
     info!(node = config.node_name, source = input.engine_name, took = ?started.elapsed(), "agent is ready");

@@ -11,6 +11,7 @@ use tracing::{error, info, warn};
 use crate::capture::{
     CapabilityMatrix, HookState, KernelOptions, KernelSource, RequiredSyscalls, SelfProtectionSlot, Source,
 };
+use crate::enrich::name_service::NameService;
 use crate::enrich::{self, ContainerOptions, Enricher, LinuxHost, Lookups, OnDemandState};
 use crate::recording::Recording;
 
@@ -54,7 +55,11 @@ impl Input {
         let snapshot = host.snapshot().context("failed to read the processes of this host")?;
         info!(processes = snapshot.processes.len(), "read running processes");
         let host_state = Some(Arc::new(OnDemandState::default()));
-        let enrich_options = enrich::Options { host_state, ..enrich::Options::for_scope(&options.scope) };
+        let enrich_options = enrich::Options {
+            host_state,
+            name_service: NameService::get(),
+            ..enrich::Options::for_scope(&options.scope)
+        };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
         // A process whose parent exited while /proc was read may be missing in both the snapshot and the events.
         enricher.start_resync();

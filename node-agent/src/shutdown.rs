@@ -121,6 +121,15 @@ pub async fn step<T>(name: &'static str, deadline: tokio::time::Instant, work: i
     }
 }
 
+/// Ignores SIGUSR1, which log rotation may send: the file output finds a new file by itself.
+///
+/// # Errors
+/// If the handler cannot be registered.
+pub fn ignore_rotation_signal() -> std::io::Result<()> {
+    // The handler stays when the stream is dropped.
+    signal(SignalKind::user_defined1()).map(drop)
+}
+
 /// Makes every panic end the process, also in builds that unwind: without this, an actor that panicked would be gone while
 /// the process looks healthy.
 pub fn abort_on_panic() {

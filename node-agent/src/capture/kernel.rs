@@ -188,7 +188,8 @@ impl KernelSource {
             maps,
             hooks,
             capabilities,
-            process_iter: process_iter.ok(),
+            // The iterator lists only the PID namespace of its reader.
+            process_iter: process_iter.ok().filter(|_| super::has_host_pids()),
             syscalls,
             kernel_filtering: options.kernel_filtering,
         })
@@ -278,7 +279,7 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 
 fn load(options: &KernelOptions, cgroup: CgroupScope, btf: &Btf) -> Result<Ebpf, OpenError> {
     let bulk_bytes = options.ring_buffer_size.clamp(RING_BYTES_MIN, RING_BYTES_MAX).next_power_of_two();
-    let own_pid = std::process::id();
+    let own_pid = super::own_host_pid();
     let tree = u32::from(matches!(options.scope, Scope::ProcessTree(_)));
     let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
     let wake_bytes = options.wake_bytes.min(bulk_bytes / 8);

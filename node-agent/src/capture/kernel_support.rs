@@ -42,10 +42,10 @@ pub(crate) fn raise_locked_memory_limit() {
 pub(super) fn notes() -> Vec<String> {
     let mut notes = Vec::new();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
-    if namespace != Path::new(INITIAL_PID_NAMESPACE) {
+    if namespace != Path::new(INITIAL_PID_NAMESPACE) && super::host_proc() == Path::new("/proc") {
         notes.push(
             "the agent runs in its own PID namespace, so process IDs do not match /proc and the agent captures itself; \
-             share the PID namespace of the host (hostPID: true)"
+             share the PID namespace of the host (hostPID: true), or mount its /proc below HOST_ROOT"
                 .to_owned(),
         );
     }

@@ -38,7 +38,8 @@ pub use capability::{BackEnd, CapabilityMatrix, Hook, HookState, SharedCapabilit
 pub use drops::{CgroupDrops, ClassDrops, DropReport, FilteredSyscalls};
 pub(crate) use freeze::{freeze_map, freeze_maps};
 pub use hooks::Attachment;
-pub(crate) use host_files::{host_path, resolve_on_host};
+pub use host_files::host_proc;
+pub(crate) use host_files::{has_host_pids, host_path, host_root_of, is_in_pod, own_host_pid, resolve_on_host};
 pub use kernel::{CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError};
 pub use kernel_event::{Class, KernelEvent};
 pub(crate) use kernel_support::raise_locked_memory_limit;

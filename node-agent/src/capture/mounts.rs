@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use procfs::process::Process;
 
-use super::host_files::is_in_pod;
+use super::host_files::{host_proc, is_in_pod};
 
 /// Mount points with the device numbers of their file systems.
 ///
@@ -16,7 +16,7 @@ pub(super) struct Mounts(Vec<(PathBuf, u64)>);
 impl Mounts {
     /// Reads the mount table of the host; the result is empty if it cannot be read.
     pub(super) fn read() -> Self {
-        let process = if is_in_pod() { Process::new(1) } else { Process::myself() };
+        let process = if is_in_pod() { Process::new_with_root(host_proc().join("1")) } else { Process::myself() };
         let mounts = process.and_then(|process| process.mountinfo()).map(|infos| infos.0).unwrap_or_default();
         Self(mounts.into_iter().filter_map(|mount| Some((mount.mount_point, device(&mount.majmin)?))).collect())
     }

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use super::host_files::host_proc;
+
 /// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those that cannot be read.
 pub(crate) fn namespaces(pid: u32) -> [u32; 4] {
     ["pid", "mnt", "net", "user"].map(|name| {
-        let link = std::fs::read_link(format!("/proc/{pid}/ns/{name}")).unwrap_or_default();
+        let link = std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default();
         inode(&link).unwrap_or(0)
     })
 }

@@ -107,7 +107,7 @@ impl SelfProtection {
         let btf = Btf::from_sys_fs()?;
         let mut object = EbpfLoader::new()
             .btf(Some(&btf))
-            .override_global("config_agent_pid", &std::process::id(), true)
+            .override_global("config_agent_pid", &super::own_host_pid(), true)
             .load(tiercel_ebpf::self_protection_object())?;
         freeze_maps(&object, &[OWN_MAP_NAME])?;
         for program in PROGRAMS {
@@ -152,7 +152,7 @@ impl SelfProtection {
 
     /// Updates the threads and BPF objects that the BPF programs treat as the agent's own.
     pub(crate) fn update_own_objects(&mut self, objects: &BpfObjects) -> Result<(), SelfProtectionError> {
-        let threads = std::fs::read_dir("/proc/self/task")?
+        let threads = std::fs::read_dir(super::host_proc().join("self/task"))?
             .filter_map(|entry| Some((OWN_THREAD, entry.ok()?.file_name().to_str()?.parse().ok()?)));
         let objects = [
             objects.programs.iter().map(|id| (OWN_PROGRAM, *id)).collect::<Vec<_>>(),

@@ -99,7 +99,7 @@ fn cgroup2() -> Check {
 
 fn processes() -> Check {
     // With the mount option hidepid, processes of other users are invisible.
-    match fs::read("/proc/1/status") {
+    match fs::read(tiercel_agent::capture::host_proc().join("1/status")) {
         Ok(_) => check("/proc", Status::Ok, "all processes are visible"),
         Err(error) => check(
             "/proc",

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use tiercel_agent::config::{Config, Format};
+use tiercel_agent::enrich::name_service::helper;
 use tiercel_cli::Generate;
 use tiercel_proto::error::Chain;
 
@@ -50,7 +51,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the agent until SIGTERM. SIGHUP reloads the rules, SIGUSR1 reopens the output file
+    /// Run the agent until SIGTERM. SIGHUP reloads the rules
     Run(ConfigArguments),
     /// Validate the configuration, its certificates and rules
     Check(ConfigArguments),
@@ -67,6 +68,9 @@ enum Command {
     Replay(replay::Arguments),
     /// Run with Falco's flags and configuration. A link named `falco` does the same
     Falco(Box<falco::Arguments>),
+    /// Look up users and groups for the agent that has started this process
+    #[command(name = helper::COMMAND, hide = true)]
+    NameService,
     #[command(flatten)]
     Generate(Generate),
 }
@@ -135,6 +139,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Record(arguments) => record::record(&arguments),
         Command::Replay(arguments) => replay::replay(&arguments),
         Command::Falco(arguments) => falco::run(&arguments),
+        Command::NameService => helper::serve().map(|()| true),
         Command::Generate(generate) => generate.run(Cli::command()).map(|()| true).map_err(Into::into),
     };
     match result {

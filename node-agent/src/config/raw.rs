@@ -259,7 +259,7 @@ pub(super) struct RawStdout {
     pub(super) format: Option<Format>,
 }
 
-/// A file that alerts are appended to. SIGUSR1 reopens it.
+/// A file that alerts are appended to. It is created again after it was moved or removed.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawFile {

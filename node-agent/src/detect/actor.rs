@@ -113,6 +113,8 @@ pub struct DetectActor {
     /// The mailbox of capture was full when the rules changed. The message is sent again with the next heartbeat.
     must_notify_capture: bool,
     metrics: DetectMetrics,
+    ticked_at: Instant,
+    heartbeat_at: Instant,
 }
 
 impl DetectActor {
@@ -133,6 +135,8 @@ impl DetectActor {
             subscribers: None,
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
+            ticked_at: Instant::now(),
+            heartbeat_at: Instant::now(),
         }
     }
 
@@ -153,6 +157,18 @@ impl DetectActor {
                 actor.metrics.alerts_dropped.increment(count);
             }
         }));
+    }
+
+    /// Does the periodic work.
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        self.ticked_at = Instant::now();
+        let mut alerts = self.detector.tick();
+        if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
+            self.heartbeat_at = self.ticked_at;
+            self.heartbeat();
+            alerts.extend(self.outputs.tick(self.ticked_at, &self.context));
+        }
+        self.send(alerts, ctx);
     }
 
     fn heartbeat(&mut self) {
@@ -205,11 +221,7 @@ impl Actor for DetectActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
-        ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
-        ctx.run_interval(TICK, |actor, ctx| {
-            let alerts = actor.detector.tick();
-            actor.send(alerts, ctx);
-        });
+        ctx.run_interval(TICK, Self::tick);
     }
 }
 
@@ -221,6 +233,10 @@ impl Handler<KernelEventBatch> for DetectActor {
         let alerts = self.detector.handle(&batch);
         self.shutdown_report.count_evaluated(batch.len());
         self.send(alerts, ctx);
+        // actix runs no timer while a flood keeps the mailbox filled.
+        if self.ticked_at.elapsed() >= 2 * TICK {
+            self.tick(ctx);
+        }
     }
 }
 

@@ -9,12 +9,12 @@ use tiercel_detection::{Alert, OutputContext, RuleSet};
 
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
-use super::pending_events::{PendingCounts, PendingEvents};
+use super::pending_events::{HOST, PendingCounts, PendingEvents};
 use crate::capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use crate::enrich::Enricher;
 
 /// How often delayed events are checked if no other event arrives.
-pub(super) const TICK: Duration = Duration::from_millis(25);
+pub const TICK: Duration = Duration::from_millis(25);
 
 /// Where the captured events went: `received = evaluated + out_of_scope + state_only`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -93,7 +93,9 @@ impl Detector {
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
-        self.pending.tick(|id| self.enricher.awaits_metadata_of(id));
+        self.pending.tick(|id| {
+            if **id == *HOST { self.enricher.awaits_any_name() } else { self.enricher.awaits_metadata_of(id) }
+        });
         self.evaluate_ready()
     }
 
@@ -156,7 +158,9 @@ impl Detector {
 
     fn evaluate_or_delay(&mut self, event: Event) {
         let event = if self.enricher.awaits_metadata(&event) { self.pending.delay(event) } else { Some(event) };
-        if let Some(event) = event {
+        if let Some(mut event) = event {
+            // The name service may have answered since the event was built.
+            self.enricher.complete_names(&mut event);
             self.engines.evaluate(event);
         }
     }

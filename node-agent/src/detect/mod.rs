@@ -18,7 +18,7 @@ mod state;
 mod token_bucket;
 mod watch;
 
-pub use detector::{DetectCounters, Detector};
+pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;
 pub use loader::RuleLoader;

@@ -1,4 +1,5 @@
 //! Delays events of new containers until their metadata is available, so that alerts contain the image and the pod.
+//! Events of the host are delayed in the same way while the name of their user is looked up.
 //!
 //! Overflow policy: if there are too many, the oldest is evaluated without metadata. No event is dropped.
 
@@ -9,6 +10,9 @@ use tiercel_detection::event::{Event, Text};
 /// Delayed events of all containers together. A container with 50,000 events per second fills this in a moment; its further
 /// events are then evaluated immediately.
 const EVENTS_MAX: usize = 8_192;
+
+/// Stands for the host among the IDs of containers.
+pub(super) const HOST: &str = "";
 
 /// Counters of delayed events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,18 +41,18 @@ impl PendingEvents {
         Self { ticks_max, ..Self::default() }
     }
 
-    /// Delays an event whose container has no metadata yet. Returns the event if it must not be delayed.
+    /// Delays an event whose metadata is pending. Returns the event if it must not be delayed.
     pub(super) fn delay(&mut self, event: Event) -> Option<Event> {
-        let Some(container) = event.process.container.as_ref().filter(|_| self.ticks_max > 0) else {
+        if self.ticks_max == 0 {
             return Some(event);
-        };
-        match self.containers.iter().find(|(id, _)| *id == container.full_id) {
+        }
+        match self.containers.iter().find(|(id, _)| **id == *place(&event)) {
             Some((_, 0)) => {
                 self.counts.without_metadata += 1;
                 return Some(event);
             }
             Some(_) => {}
-            None => self.containers.push((container.full_id.clone(), self.ticks_max)),
+            None => self.containers.push((place(&event).into(), self.ticks_max)),
         }
         self.counts.delayed += 1;
         self.events.push_back(event);
@@ -77,8 +81,7 @@ impl PendingEvents {
     }
 
     fn has_time_left(&self, event: &Event) -> bool {
-        let container = event.process.container.as_ref();
-        container.is_some_and(|it| self.containers.iter().any(|(id, ticks)| *id == it.full_id && *ticks > 0))
+        self.containers.iter().any(|(id, ticks)| **id == *place(event) && *ticks > 0)
     }
 
     /// Advances the time by one tick, and removes the containers that have metadata now.
@@ -99,6 +102,11 @@ impl PendingEvents {
     pub(super) fn counts(&self) -> PendingCounts {
         PendingCounts { pending: self.events.len() as u64, ..self.counts }
     }
+}
+
+/// Returns the ID of the event's container, or [`HOST`].
+fn place(event: &Event) -> &str {
+    event.process.container.as_ref().map_or(HOST, |container| &container.full_id)
 }
 
 #[cfg(test)]
@@ -175,9 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn events_of_the_host_are_not_delayed() {
-        assert!(PendingEvents::new(0).delay(event(1, "a")).is_some());
-        let on_host = Event { process: Arc::new(Process::default()), ..event(1, "a") };
-        assert!(PendingEvents::new(1).delay(on_host).is_some());
+    fn events_of_the_host_are_delayed_for_a_limited_time() {
+        let on_host = || Event { process: Arc::new(Process::default()), ..event(1, "a") };
+        assert!(PendingEvents::new(0).delay(on_host()).is_some());
+        let mut pending = PendingEvents::new(1);
+        assert!(pending.delay(on_host()).is_none());
+        pending.tick(|id| **id == *HOST);
+        assert_eq!(numbers(&pending.ready(|_| true)), [1]);
+        assert!(pending.delay(on_host()).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Reloads the rules on SIGHUP and when their files change, and reports each change; reopens output files on SIGUSR1.
+//! Reloads the rules on SIGHUP and when their files change, and reports each change.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -23,7 +23,6 @@ use crate::clock::now;
 use crate::config::Config;
 use crate::internal_alert::{self, number, text};
 use crate::metrics::counter_with;
-use crate::outputs::Reopener;
 
 const CHANGED: &str = "Tiercel internal: rules changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
@@ -68,18 +67,15 @@ pub struct Reloader {
     pub detect: Addr<DetectActor>,
     /// Self-protection, if it runs.
     pub writers: Option<Recipient<TakeRuleWriter>>,
-    /// The output files to reopen on SIGUSR1.
-    pub reopeners: Vec<Reopener>,
 }
 
 impl Reloader {
-    /// Reports the first load. Then starts waiting for SIGHUP, SIGUSR1 and, if configured, for changes of the files.
+    /// Reports the first load. Then starts waiting for SIGHUP and, if configured, for changes of the files.
     ///
     /// # Errors
     /// If a signal handler cannot be registered or a thread cannot be started.
     pub async fn start(mut self) -> anyhow::Result<()> {
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
-        let user = signal(SignalKind::user_defined1()).context("failed to register a handler for SIGUSR1")?;
         // The counters exist from the start, so that the first failure is visible as an increase.
         ["loaded", "failed"].into_iter().for_each(|result| count_reload(result, 0));
         CHANGE_KINDS.into_iter().for_each(|kind| count_changes(kind, 0));
@@ -90,11 +86,11 @@ impl Reloader {
         self.report_load("start", writer).await;
         // Reading and compiling rules blocks, so the reloader has its own thread.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        std::thread::Builder::new().name("rules".to_owned()).spawn(move || runtime.block_on(self.run(hangup, user)))?;
+        std::thread::Builder::new().name("rules".to_owned()).spawn(move || runtime.block_on(self.run(hangup)))?;
         Ok(())
     }
 
-    async fn run(mut self, mut hangup: Signal, mut user: Signal) {
+    async fn run(mut self, mut hangup: Signal) {
         let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
         loop {
             tokio::select! {
@@ -103,7 +99,6 @@ impl Reloader {
                     self.reload("SIGHUP").await;
                 }
                 () = tokio::time::sleep(RuleWatch::INTERVAL), if watches => {}
-                Some(()) = user.recv() => self.reopeners.iter().for_each(Reopener::reopen),
                 else => return,
             }
             if watches && self.watch.take_change(Instant::now()) {

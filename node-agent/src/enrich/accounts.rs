@@ -6,11 +6,17 @@ use std::sync::{Arc, LazyLock};
 use rustc_hash::FxHashMap;
 use tiercel_detection::event::{Text, User};
 
+use super::account_files::AccountId;
 use super::host::{Account, AccountTables, Host};
+use super::lookup::LookupBudget;
+use super::name_service::NameService;
 
 /// Limit of containers whose users and groups are cached; the oldest is evicted first. Nodes run fewer containers, and
 /// the memory is acceptable even if all of them reach the size limit.
 const CONTAINERS_MAX: usize = 512;
+
+/// Age at which the files of an active container are read again.
+const RELOAD_NS: u64 = 1_000_000_000;
 
 /// Falco's name for an ID without an entry.
 static NOT_AVAILABLE: LazyLock<Text> = LazyLock::new(|| "<NA>".into());
@@ -33,8 +39,19 @@ pub(super) enum AccountScope {
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     host: Database,
-    containers: FxHashMap<Text, Database>,
+    containers: FxHashMap<Text, ContainerAccounts>,
     insertion_order: VecDeque<Text>,
+    name_service: Option<&'static NameService>,
+    reloads: LookupBudget,
+}
+
+#[derive(Debug)]
+struct ContainerAccounts {
+    database: Database,
+    /// When the files were last read again; 0 before that.
+    read_ns: u64,
+    /// Whether a process has started or changed its credentials since.
+    has_new_process: bool,
 }
 
 #[derive(Debug, Default)]
@@ -45,8 +62,8 @@ struct Database {
 
 impl Accounts {
     /// Starts with the users and groups of the host.
-    pub(super) fn new(host: &AccountTables) -> Self {
-        Self { host: Database::from(host), ..Self::default() }
+    pub(super) fn new(host: &AccountTables, name_service: Option<&'static NameService>) -> Self {
+        Self { host: Database::from(host), name_service, ..Self::default() }
     }
 
     /// Replaces the users and groups of the host.
@@ -55,31 +72,51 @@ impl Accounts {
     }
 
     /// Reads the users and groups of a container, unless they are cached or there is no process to read them through.
+    /// Called when a process starts or changes its credentials, which it may have added to the files before.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
-        if let AccountScope::Container { id, through_pid: Some(pid) } = scope
-            && !self.containers.contains_key(id)
-            && let Some(tables) = host.accounts_of(*pid)
-        {
+        let AccountScope::Container { id, through_pid } = scope else { return };
+        if let Some(known) = self.containers.get_mut(id) {
+            known.has_new_process = true;
+        } else if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
             self.insert(id, &tables);
+        }
+    }
+
+    /// Returns whether the files of a container should be read again now, and if so counts the attempt.
+    pub(super) fn take_reload(&mut self, id: &str, lacks_name: bool, now_ns: u64) -> bool {
+        let Some(known) = self.containers.get_mut(id) else { return false };
+        let is_old = now_ns.saturating_sub(known.read_ns) >= RELOAD_NS;
+        let is_due = (is_old || lacks_name && known.has_new_process) && self.reloads.try_take(now_ns);
+        if is_due {
+            known.read_ns = now_ns;
+            known.has_new_process = false;
+        }
+        is_due
+    }
+
+    /// Replaces the users and groups of a container.
+    pub(super) fn replace_container(&mut self, id: &str, tables: &AccountTables) {
+        if let Some(known) = self.containers.get_mut(id) {
+            known.database = Database::from(tables);
         }
     }
 
     /// Returns the user with this ID.
     pub(super) fn user(&self, scope: &AccountScope, id: u32) -> Arc<User> {
-        let known = self.database(scope).users.get(&id).cloned();
-        known.unwrap_or_else(|| Arc::new(without_entry(id, "/root")))
+        self.find(scope, AccountId::User(id)).unwrap_or_else(|| Arc::new(without_entry(id, "/root")))
     }
 
     /// Returns the group with this ID.
     pub(super) fn group(&self, scope: &AccountScope, id: u32) -> Arc<User> {
-        let known = self.database(scope).groups.get(&id).cloned();
-        known.unwrap_or_else(|| Arc::new(without_entry(id, "")))
+        self.find(scope, AccountId::Group(id)).unwrap_or_else(|| Arc::new(without_entry(id, "")))
     }
 
-    fn database(&self, scope: &AccountScope) -> &Database {
+    /// Returns an entry. An ID that is missing in the files of the host is requested from its name service. In a container,
+    /// an ID does not mean the same as on the host.
+    pub(super) fn find(&self, scope: &AccountScope, account: AccountId) -> Option<Arc<User>> {
         match scope {
-            AccountScope::Host => &self.host,
-            AccountScope::Container { id, .. } => self.containers.get(id).unwrap_or(&self.host),
+            AccountScope::Host => self.host.get(account).or_else(|| self.name_service?.find(account)),
+            AccountScope::Container { id, .. } => self.containers.get(id)?.database.get(account),
         }
     }
 
@@ -89,8 +126,18 @@ impl Accounts {
         {
             self.containers.remove(&oldest);
         }
-        self.containers.insert(id.clone(), Database::from(tables));
+        let accounts = ContainerAccounts { database: Database::from(tables), read_ns: 0, has_new_process: false };
+        self.containers.insert(id.clone(), accounts);
         self.insertion_order.push_back(id.clone());
+    }
+}
+
+impl Database {
+    fn get(&self, account: AccountId) -> Option<Arc<User>> {
+        match account {
+            AccountId::User(id) => self.users.get(&id).cloned(),
+            AccountId::Group(id) => self.groups.get(&id).cloned(),
+        }
     }
 }
 
@@ -104,16 +151,14 @@ impl From<&AccountTables> for Database {
 fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     let mut entries = FxHashMap::default();
     for account in accounts {
-        entries.entry(account.id).or_insert_with(|| {
-            Arc::new(User {
-                id: account.id,
-                name: account.name.clone(),
-                home: account.home.clone(),
-                shell: account.shell.clone(),
-            })
-        });
+        entries.entry(account.id).or_insert_with(|| Arc::new(account.clone().into()));
     }
     entries
+}
+
+/// Returns whether a valid ID has no name.
+pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
+    id != u32::MAX && *name == **NOT_AVAILABLE
 }
 
 /// ID 0 is `root` even without an entry.
@@ -122,34 +167,4 @@ fn without_entry(id: u32, root_home: &str) -> User {
         0 => User { id, name: "root".into(), home: root_home.into(), shell: NOT_AVAILABLE.clone() },
         _ => User { id, name: NOT_AVAILABLE.clone(), home: "".into(), shell: "".into() },
     }
-}
-
-/// Parses `/etc/passwd`.
-pub(super) fn parse_passwd(text: &str) -> Vec<Account> {
-    lines(text)
-        .filter_map(|fields| match fields.as_slice() {
-            [name, _, id, _, _, home, shell, ..] => Some(Account {
-                id: id.parse().ok()?,
-                name: (*name).into(),
-                home: (*home).into(),
-                shell: (*shell).into(),
-            }),
-            _ => None,
-        })
-        .collect()
-}
-
-/// Parses `/etc/group`.
-pub(super) fn parse_group(text: &str) -> Vec<Account> {
-    lines(text)
-        .filter_map(|fields| match fields.as_slice() {
-            [name, _, id, ..] => Some(Account { id: id.parse().ok()?, name: (*name).into(), ..Account::default() }),
-            _ => None,
-        })
-        .collect()
-}
-
-/// Lines that start with `+` or `-` are instructions for NSS.
-fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
-    text.lines().filter(|line| !line.starts_with(['+', '-', '#'])).map(|line| line.split(':').collect())
 }

@@ -8,14 +8,15 @@ use std::time::SystemTime;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use tiercel_detection::event::Text;
 
-use super::accounts::{parse_group, parse_passwd};
+use super::account_files::{AccountId, parse_group, parse_passwd};
 use super::container::{self, ContainerUpdate, LookupCounts, Lookups};
 use super::host::{
     AccountTables, ContainerCandidate, Host, HostChange, RunningProcess, RunningProcesses, RuntimeContainer,
     ScannedProcess, Snapshot,
 };
+use super::name_service::NameService;
 use super::{process::ticks_of, scan};
-use crate::capture::{NamedFile, ProcessIter, host_namespaces, host_path, named_files};
+use crate::capture::{NamedFile, ProcessIter, host_namespaces, host_path, host_proc, host_root_of, named_files};
 use crate::clock::{boot_ns, now};
 
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
@@ -61,6 +62,12 @@ impl LinuxHost {
         Self { process_iter, ..self }
     }
 
+    /// Returns the name of a user of the host, without waiting for the name service.
+    pub fn user_name(&self, uid: u32) -> Option<Text> {
+        let local = host_accounts().and_then(|accounts| accounts.users.into_iter().find(|user| user.id == uid));
+        local.map(|user| user.name).or_else(|| Some(NameService::get()?.find(AccountId::User(uid))?.name.clone()))
+    }
+
     /// Reads all processes, users and groups. Fails if `/proc` is not readable.
     pub fn snapshot(&mut self) -> io::Result<Snapshot> {
         self.boot_offset_ns = boot_offset_ns();
@@ -69,7 +76,7 @@ impl LinuxHost {
             hostname: nix::unistd::gethostname()?.to_string_lossy().into_owned(),
             boot_offset_ns: self.boot_offset_ns,
             namespaces: host_namespaces(),
-            accounts: read_accounts(&host_path(Path::new("/")), HOST_ACCOUNT_BYTES_MAX).unwrap_or_default(),
+            accounts: host_accounts().unwrap_or_default(),
             processes: scan::all(!self.without_environments)?,
         })
     }
@@ -98,7 +105,7 @@ impl Host for LinuxHost {
     }
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
-        read_accounts(Path::new(&format!("/proc/{pid}/root")), CONTAINER_ACCOUNT_BYTES_MAX)
+        read_accounts(&host_proc().join(format!("{pid}/root")), CONTAINER_ACCOUNT_BYTES_MAX)
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
@@ -125,11 +132,7 @@ impl Host for LinuxHost {
         let offset_ns = boot_offset_ns();
         let stepped = offset_ns.abs_diff(self.boot_offset_ns) >= CLOCK_STEP_NS_MIN;
         let changed = accounts_changed();
-        let accounts = if changed == self.accounts_changed {
-            None
-        } else {
-            read_accounts(&host_path(Path::new("/")), HOST_ACCOUNT_BYTES_MAX)
-        };
+        let accounts = if changed == self.accounts_changed { None } else { host_accounts() };
         self.accounts_changed = changed;
         if !stepped && accounts.is_none() {
             return None;
@@ -155,6 +158,10 @@ fn boot_offset_ns() -> u64 {
 fn accounts_changed() -> Option<[SystemTime; 2]> {
     let changed = |path| fs::metadata(host_path(Path::new(path))).and_then(|metadata| metadata.modified()).ok();
     Some([changed("/etc/passwd")?, changed("/etc/group")?])
+}
+
+fn host_accounts() -> Option<AccountTables> {
+    read_accounts(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX)
 }
 
 fn read_accounts(root: &Path, bytes_max: u64) -> Option<AccountTables> {

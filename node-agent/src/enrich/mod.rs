@@ -1,6 +1,7 @@
 //! Converts kernel events into events for the rules: adds processes and their ancestors, users, containers, file names
 //! and Falco's parameters.
 
+mod account_files;
 mod accounts;
 mod container;
 mod enricher;
@@ -12,6 +13,7 @@ mod linux_host;
 mod lookup;
 mod memory_size;
 mod metrics;
+pub mod name_service;
 mod on_demand;
 mod parameters;
 mod path;

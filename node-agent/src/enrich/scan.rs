@@ -13,7 +13,7 @@ use tiercel_detection::event::Text;
 
 use super::host::{RunningProcess, ScannedProcess};
 use super::process::ticks_to_boot_ns;
-use crate::capture::namespaces;
+use crate::capture::{host_proc, namespaces};
 
 /// Limit for reading a file in `/proc`. A process controls the length of its command line, which may be gigabytes.
 const PROC_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -60,11 +60,11 @@ pub(super) fn running() -> std::io::Result<Vec<RunningProcess>> {
 }
 
 fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
-    Ok(fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+    Ok(fs::read_dir(host_proc())?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
 }
 
 fn brief(pid: u32) -> Option<RunningProcess> {
-    let proc = ProcDirectory(PathBuf::from(format!("/proc/{pid}")));
+    let proc = ProcDirectory(host_proc().join(pid.to_string()));
     let stat = Stat::from_read(proc.text("stat")?.as_bytes()).ok()?;
     // The main thread may have exited before the other threads.
     let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
@@ -77,7 +77,7 @@ fn brief(pid: u32) -> Option<RunningProcess> {
 
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
 pub(super) fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
-    let proc = ProcDirectory(PathBuf::from(format!("/proc/{pid}")));
+    let proc = ProcDirectory(host_proc().join(pid.to_string()));
     let stat = Stat::from_read(proc.text("stat")?.as_bytes()).ok()?;
     let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
     let arguments = split_zero_terminated(&proc.bytes("cmdline").unwrap_or_default(), ARGUMENT_BYTES_MAX);

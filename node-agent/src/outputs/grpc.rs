@@ -28,7 +28,6 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use super::Output;
 use super::stats::OutputStats;
 use crate::config::GrpcOutput;
 
@@ -82,10 +81,8 @@ impl Grpc {
         info!(listen = %config, "serving Falco's gRPC API");
         Ok(Self { queue, _running: running })
     }
-}
 
-impl Output for Grpc {
-    fn write(&mut self, alert: &Alert) {
+    pub(super) fn write(&self, alert: &Alert) {
         // Fails only after the server has failed, which was logged.
         _ = self.queue.send(Arc::new(message(alert)));
     }
@@ -291,7 +288,7 @@ mod tests {
 
     #[tokio::test]
     async fn unread_alerts_are_kept_for_the_next_client() {
-        let (mut grpc, service, _) = service();
+        let (grpc, service, _) = service();
         grpc.write(&alert("one"));
         grpc.write(&alert("two"));
         assert_eq!(read(&service).await, ["one", "two"]);
@@ -302,7 +299,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_client_loses_the_oldest_alerts() {
-        let (mut grpc, service, counters) = service();
+        let (grpc, service, counters) = service();
         for number in 0..QUEUE_ALERTS_MAX + 10 {
             grpc.write(&alert(&number.to_string()));
         }

@@ -1,13 +1,13 @@
 //! Local outputs: alerts as lines on stdout, in a file, in the system log, to a program or to an HTTP server, and Falco's
 //! gRPC API.
 //!
-//! One thread writes to the first three, so that a slow disk never blocks detection. The others have a thread each, so that
-//! they delay no other output.
+//! Each output has its own thread and queue. One that is not available is retried, and never prevents detection.
 
 mod grpc;
 mod http;
 mod line;
 mod program;
+mod queue;
 mod sink;
 mod stats;
 mod syslog;
@@ -15,69 +15,65 @@ mod syslog;
 mod tests;
 mod worker;
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use tiercel_detection::Alert;
+use jiff::tz::TimeZone;
+use tiercel_detection::{Alert, OutputContext, Priority};
 
 pub use self::line::{Style, line};
 
 use self::grpc::Grpc;
 use self::http::Http;
 use self::program::Program;
-use self::sink::Sink;
+use self::sink::{Lines, LogFile};
 use self::stats::{OutputCounters, OutputStats};
-use self::syslog::Syslog;
-use self::worker::Worker;
-use crate::config::{Format, OutputsConfig};
+use self::syslog::{Syslog, datagram};
+use self::worker::{DROPPED, Worker};
+use crate::clock;
+use crate::config::{Format, GrpcOutput, OutputsConfig};
+use crate::internal_alert::{self, number, text};
 
-/// Alerts in the queue: some seconds of an alert storm, about 8 MB. Further alerts are dropped here and counted; the uplink
-/// still sends them.
-const QUEUE_ALERTS_MAX: usize = 8_192;
+const FILE_REMOVED: &str = "Tiercel internal: output file removed";
 
-/// How often lines that a full disk rejected are retried if no other alert arrives.
-const FLUSH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest time between two reports of dropped alerts.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often [`Outputs::finish`] checks whether the threads have finished.
 const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A destination of alerts. It must not block; slow destinations use a [`Worker`].
-trait Output: Send {
-    fn write(&mut self, alert: &Alert);
-
-    /// Flushes buffered lines. Returns false if some of them must be retried.
-    fn flush(&mut self) -> bool {
-        true
-    }
-
-    /// Reopens the file after log rotation.
-    fn reopen(&mut self) {}
+/// The local outputs of the agent.
+pub struct Outputs {
+    workers: Vec<Worker>,
+    grpc: Vec<Grpc>,
+    /// gRPC servers that cannot open their socket yet.
+    pending_grpc: Vec<(GrpcOutput, OutputStats)>,
+    threads: Vec<JoinHandle<()>>,
+    counters: OutputCounters,
+    removals: Receiver<PathBuf>,
+    next_report_at: Instant,
 }
 
-/// The local outputs of the agent.
-#[derive(Debug)]
-pub struct Outputs {
-    queue: Option<SyncSender<Alert>>,
-    /// The thread that reads the queue, then those of the workers, which finish after it.
-    threads: Vec<JoinHandle<()>>,
-    reopen: Arc<AtomicBool>,
-    counters: OutputCounters,
+impl std::fmt::Debug for Outputs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outputs").field("threads", &self.threads).finish_non_exhaustive()
+    }
 }
 
 impl Outputs {
-    /// Opens the configured outputs.
+    /// Starts the configured outputs.
     ///
     /// # Errors
-    /// If a file or the system log cannot be opened, or a thread cannot be started.
+    /// If a certificate is invalid, or a thread cannot be started.
     pub fn start(config: &OutputsConfig) -> anyhow::Result<Self> {
         Self::start_with(config, OutputCounters::of_all_alerts())
     }
 
-    /// Opens the fallback output, which has its own counters.
+    /// Starts the fallback output, which has its own counters.
     ///
     /// # Errors
     /// As [`Outputs::start`].
@@ -86,38 +82,61 @@ impl Outputs {
     }
 
     fn start_with(config: &OutputsConfig, counters: OutputCounters) -> anyhow::Result<Self> {
-        let mut workers = Vec::new();
-        let mut outputs = open(config, &counters, &mut workers)?;
-        let reopen = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
-        let queue = if outputs.is_empty() {
-            None
-        } else {
-            let (sender, receiver) = sync_channel(QUEUE_ALERTS_MAX);
-            let reopen = Arc::clone(&reopen);
-            let body = move || write_all(&receiver, &mut outputs, &reopen);
-            threads.push(std::thread::Builder::new().name("outputs".to_owned()).spawn(body)?);
-            Some(sender)
-        };
-        threads.extend(workers);
-        Ok(Self { queue, threads, reopen, counters })
+        let (removed, removals) = sync_channel(1);
+        let workers = start_workers(config, &counters, removed, &mut threads)?;
+        let with_stats = |grpc: &GrpcOutput| (grpc.clone(), OutputStats::new(&counters, "grpc", grpc.to_string()));
+        let pending_grpc = config.grpc.iter().map(with_stats).collect();
+        let next_report_at = Instant::now();
+        let mut outputs = Self { workers, grpc: Vec::new(), pending_grpc, threads, counters, removals, next_report_at };
+        outputs.start_grpc()?;
+        Ok(outputs)
     }
 
-    /// Queues alerts without blocking. Alerts that find the queue full are dropped and counted.
+    /// Queues alerts without blocking. Alerts that find a queue full are dropped and counted.
     pub fn try_send(&self, alerts: &[Alert]) {
-        let Some(queue) = &self.queue else { return };
         for alert in alerts {
-            if queue.try_send(alert.clone()).is_err() {
-                self.counters.count_queue_full();
+            self.grpc.iter().for_each(|grpc| grpc.write(alert));
+            if !self.workers.is_empty() {
+                let alert = Arc::new(alert.clone());
+                self.workers.iter().for_each(|worker| worker.try_send(&alert));
             }
         }
     }
 
-    /// Queues an alert and blocks while the queue is full, for sources that can wait.
+    /// Queues an alert and blocks while a queue is full, for sources that can wait. These alerts keep their order.
     pub fn send(&self, alert: Alert) {
-        if self.queue.as_ref().is_some_and(|queue| queue.send(alert).is_err()) {
-            self.counters.count_queue_full();
+        self.grpc.iter().for_each(|grpc| grpc.write(&alert));
+        let alert = Arc::new(alert);
+        self.workers.iter().for_each(|worker| worker.send(&alert));
+    }
+
+    /// Retries the gRPC servers, and returns alerts about lost alerts. To be called about once per second.
+    pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
+        if let Err(error) = self.start_grpc() {
+            tracing::error!(error = format!("{error:#}"), "gRPC output is disabled");
         }
+        let mut alerts = Vec::new();
+        if now >= self.next_report_at {
+            let dropped = self.workers.iter().filter_map(Worker::take_dropped);
+            alerts.extend(dropped.map(|(output, dropped)| dropped_alert(output, dropped, context)));
+        }
+        if !alerts.is_empty() {
+            self.next_report_at = now + REPORT_INTERVAL;
+        }
+        if let Ok(path) = self.removals.try_recv() {
+            let message = format!("{FILE_REMOVED}. The alerts in it are lost; new alerts are written to a new file.");
+            let fields = vec![text("fd.name", &path.to_string_lossy())];
+            alerts.push(internal_alert::alert(
+                context,
+                FILE_REMOVED,
+                Priority::Warning,
+                &message,
+                fields,
+                clock::now(),
+            ));
+        }
+        alerts
     }
 
     /// Counts alerts that could not be queued because they are no longer available.
@@ -130,15 +149,12 @@ impl Outputs {
         self.counters.completed()
     }
 
-    /// Returns a handle that reopens the output file, for log rotation.
-    pub fn reopener(&self) -> Reopener {
-        Reopener(Arc::clone(&self.reopen))
-    }
-
     /// Writes the queued alerts and closes the outputs. Returns false if this was not finished by the deadline: a stopped
     /// reader of stdout can block the last line forever.
     pub fn finish(&mut self, deadline: Instant) -> bool {
-        self.queue = None;
+        self.workers.clear();
+        self.grpc.clear();
+        self.pending_grpc.clear();
         while !self.threads.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= deadline {
                 return false;
@@ -147,70 +163,61 @@ impl Outputs {
         }
         self.threads.drain(..).all(|thread| thread.join().is_ok())
     }
-}
 
-/// Reopens the output file.
-#[derive(Debug, Clone)]
-pub struct Reopener(Arc<AtomicBool>);
-
-impl Reopener {
-    /// Reopens the file before the next line is written.
-    pub fn reopen(&self) {
-        self.0.store(true, Ordering::Release);
+    /// Starts the pending gRPC servers. Those that cannot open their socket stay pending.
+    fn start_grpc(&mut self) -> anyhow::Result<()> {
+        for (config, mut stats) in std::mem::take(&mut self.pending_grpc) {
+            match Grpc::start(&config, stats.clone(), &mut self.threads) {
+                Ok(grpc) => self.grpc.push(grpc),
+                Err(error) if error.is::<io::Error>() => {
+                    stats.log_failure(&format_args!("{error:#}"));
+                    self.pending_grpc.push((config, stats));
+                }
+                Err(error) => return Err(error.context(format!("failed to serve gRPC clients on {config}"))),
+            }
+        }
+        Ok(())
     }
 }
 
-/// Opens the configured outputs, and adds the threads of their workers.
-fn open(
+/// Starts the outputs that write lines, and adds their threads.
+fn start_workers(
     config: &OutputsConfig,
     counters: &OutputCounters,
+    removals: SyncSender<PathBuf>,
     threads: &mut Vec<JoinHandle<()>>,
-) -> anyhow::Result<Vec<Box<dyn Output>>> {
-    let style = |format: Format| Style { format, keys: config.json_keys };
-    let mut outputs: Vec<Box<dyn Output>> = Vec::new();
+) -> anyhow::Result<Vec<Worker>> {
+    let keys = config.json_keys;
+    let lines = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
+    let mut workers = Vec::new();
     if let Some(format) = config.stdout {
-        outputs.push(Box::new(Sink::stdout(style(format), counters)));
+        let stats = OutputStats::new(counters, "stdout", "stdout");
+        workers.push(Worker::start(Lines::stdout()?, lines(format), stats, threads)?);
     }
     if let Some(file) = &config.file {
-        let sink = Sink::file(&file.path, style(file.format), counters);
-        outputs.push(Box::new(sink.with_context(|| format!("failed to open {}", file.path.display()))?));
+        let stats = OutputStats::new(counters, "file", file.path.display().to_string());
+        workers.push(Worker::start(LogFile::new(&file.path, removals), lines(file.format), stats, threads)?);
     }
     if let Some(syslog) = &config.syslog {
-        let output = Syslog::open(&syslog.socket, style(syslog.format), counters);
-        outputs.push(Box::new(output.with_context(|| format!("failed to open {}", syslog.socket.display()))?));
+        let stats = OutputStats::new(counters, "syslog", syslog.socket.display().to_string());
+        let line = lines(syslog.format);
+        let datagrams = move |alert: &Alert| datagram(alert, &line(alert), std::process::id(), &TimeZone::system());
+        workers.push(Worker::start(Syslog::new(&syslog.socket)?, datagrams, stats, threads)?);
     }
     if let Some(program) = &config.program {
         let stats = OutputStats::new(counters, "program", &program.command);
-        outputs.push(Box::new(Worker::start(Program::new(program), style(program.format), stats, threads)?));
+        workers.push(Worker::start(Program::new(program), lines(program.format), stats, threads)?);
     }
     if let Some(http) = &config.http {
         let writer = Http::new(http)?;
         let stats = OutputStats::new(counters, "http", writer.target());
-        outputs.push(Box::new(Worker::start(writer, style(http.format), stats, threads)?));
+        workers.push(Worker::start(writer, lines(http.format), stats, threads)?);
     }
-    if let Some(grpc) = &config.grpc {
-        let stats = OutputStats::new(counters, "grpc", grpc.to_string());
-        let output = Grpc::start(grpc, stats, threads);
-        outputs.push(Box::new(output.with_context(|| format!("failed to serve gRPC clients on {grpc}"))?));
-    }
-    Ok(outputs)
+    Ok(workers)
 }
 
-fn write_all(queue: &Receiver<Alert>, outputs: &mut [Box<dyn Output>], reopen: &AtomicBool) {
-    let mut is_all_written = true;
-    loop {
-        let first =
-            if is_all_written { queue.recv().map_err(Into::into) } else { queue.recv_timeout(FLUSH_RETRY_INTERVAL) };
-        if first == Err(RecvTimeoutError::Disconnected) {
-            return;
-        }
-        if reopen.swap(false, Ordering::AcqRel) {
-            outputs.iter_mut().for_each(|output| output.reopen());
-        }
-        for alert in first.into_iter().chain(queue.try_iter().take(QUEUE_ALERTS_MAX)) {
-            outputs.iter_mut().for_each(|output| output.write(&alert));
-        }
-        is_all_written = true;
-        outputs.iter_mut().for_each(|output| is_all_written &= output.flush());
-    }
+fn dropped_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
+    let message = format!("{DROPPED}. The output `{output}` is too slow or fails; other outputs are not affected.");
+    let fields = vec![text("output", output), number("n_drops", dropped)];
+    internal_alert::alert(context, DROPPED, Priority::Error, &message, fields, clock::now())
 }

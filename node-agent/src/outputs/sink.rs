@@ -1,123 +1,133 @@
 //! Stdout and files: outputs that lines are appended to.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::SyncSender;
 
-use tiercel_detection::Alert;
-use tracing::{info, warn};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use tracing::info;
 
-use super::Output;
-use super::line::Style;
-use super::stats::{OutputCounters, OutputStats};
+use super::worker::{Failure, LineWriter};
 
 /// Writable by the owner, readable by the group: alerts contain command lines, which may contain secrets.
 const FILE_MODE: u32 = 0o640;
 
-/// Stdout or a file.
-pub(super) struct Sink {
-    writer: Box<dyn Write + Send>,
-    style: Style,
-    /// The path of the file; `None` for stdout.
-    path: Option<PathBuf>,
-    /// Lines in the buffer of the writer. They count as written when they are flushed: the disk may be full.
-    buffered: u64,
-    stats: OutputStats,
+/// Writes lines without a buffer.
+pub(super) struct Lines<W> {
+    writer: W,
+    /// Whether a full disk has taken only a part of the last line.
+    is_torn: bool,
 }
 
-impl Sink {
-    pub(super) fn stdout(style: Style, counters: &OutputCounters) -> Self {
-        Self {
-            writer: Box::new(BufWriter::new(io::stdout())),
-            style,
-            path: None,
-            buffered: 0,
-            stats: OutputStats::new(counters, "stdout", "stdout"),
-        }
-    }
-
-    pub(super) fn file(path: &Path, style: Style, counters: &OutputCounters) -> io::Result<Self> {
-        let writer = Box::new(BufWriter::new(open(path)?));
-        let stats = OutputStats::new(counters, "file", path.display().to_string());
-        Ok(Self { writer, style, path: Some(path.to_owned()), buffered: 0, stats })
+impl Lines<File> {
+    pub(super) fn stdout() -> io::Result<Self> {
+        Ok(Self { writer: io::stdout().as_fd().try_clone_to_owned()?.into(), is_torn: false })
     }
 }
 
-impl Output for Sink {
-    fn write(&mut self, alert: &Alert) {
-        let mut text = self.style.line(alert);
-        text.push('\n');
-        match self.writer.write_all(text.as_bytes()) {
-            Ok(()) => self.buffered += 1,
-            Err(error) => self.stats.failed("write_failed", &error),
-        }
+impl<W: Write + Send + 'static> LineWriter for Lines<W> {
+    const IS_LOCAL: bool = true;
+
+    async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
+        let text = format!("{}{line}\n", if self.is_torn { "\n" } else { "" });
+        let written = self.writer.write(text.as_bytes())?;
+        self.is_torn = true;
+        self.writer.write_all(&text.as_bytes()[written..])?;
+        self.is_torn = false;
+        Ok(())
+    }
+}
+
+/// The file that a path refers to now. It is opened again after it was moved, replaced or removed.
+pub(super) struct LogFile {
+    path: PathBuf,
+    open: Option<OpenFile>,
+    /// Receives the path if the file was removed with alerts in it.
+    removals: SyncSender<PathBuf>,
+}
+
+struct OpenFile {
+    lines: Lines<File>,
+    identity: [u64; 2],
+    /// The path that the kernel reported when the file was opened.
+    resolved: PathBuf,
+}
+
+impl LogFile {
+    pub(super) fn new(path: &Path, removals: SyncSender<PathBuf>) -> Self {
+        Self { path: path.to_owned(), open: None, removals }
     }
 
-    fn flush(&mut self) -> bool {
-        match self.writer.flush() {
-            Ok(()) => (0..std::mem::take(&mut self.buffered)).for_each(|_| self.stats.written()),
-            Err(error) => self.stats.log_failure(&error),
-        }
-        self.buffered == 0
-    }
-
-    fn reopen(&mut self) {
-        let Some(path) = self.path.clone() else { return };
-        self.flush();
-        match open(&path) {
-            Ok(file) => {
-                self.writer = Box::new(BufWriter::new(file));
-                (0..std::mem::take(&mut self.buffered)).for_each(|_| self.stats.count_failed("write_failed"));
-                info!(path = %path.display(), "reopened output file");
+    fn current(&mut self) -> io::Result<&mut Lines<File>> {
+        let at_path = fs::metadata(&self.path).ok().as_ref().map(identity);
+        if let Some(old) = self.open.take_if(|open| Some(open.identity) != at_path) {
+            info!(path = %self.path.display(), "output file was moved or removed, opening it again");
+            if old.was_removed() {
+                // If the channel is full, a removal is about to be reported.
+                _ = self.removals.try_send(self.path.clone());
             }
-            Err(error) => warn!(%error, path = %path.display(), "failed to reopen output file, keeping the old one"),
         }
+        let open = self.open.take().map_or_else(|| OpenFile::new(&self.path), Ok)?;
+        Ok(&mut self.open.insert(open).lines)
     }
 }
 
-impl Drop for Sink {
-    fn drop(&mut self) {
-        if !self.flush() {
-            warn!(alerts = self.buffered, path = ?self.path, "dropped alerts that could not be written before shutdown");
-        }
+impl LineWriter for LogFile {
+    const IS_LOCAL: bool = true;
+
+    fn check(&mut self) -> io::Result<()> {
+        self.current().map(drop)
+    }
+
+    async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
+        self.current()?.deliver(line).await
     }
 }
 
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(path)
+impl OpenFile {
+    fn new(path: &Path) -> io::Result<Self> {
+        // Opening a named pipe would block until it has a reader. Only writes may block.
+        let file =
+            OpenOptions::new().create(true).append(true).mode(FILE_MODE).custom_flags(libc::O_NONBLOCK).open(path)?;
+        fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
+        let identity = identity(&file.metadata()?);
+        Ok(Self { identity, resolved: resolved(&file), lines: Lines { writer: file, is_torn: false } })
+    }
+
+    /// Returns whether the file was removed under its own name. Log rotation renames it first.
+    fn was_removed(&self) -> bool {
+        let file = &self.lines.writer;
+        let is_lost = file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() > 0);
+        is_lost && resolved(file) == Path::new(&format!("{} (deleted)", self.resolved.display()))
+    }
+}
+
+fn identity(file: &fs::Metadata) -> [u64; 2] {
+    [file.dev(), file.ino()]
+}
+
+fn resolved(file: &File) -> PathBuf {
+    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
-    use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
-    use std::time::Duration;
-
-    use tiercel_detection::alert::JsonKeys;
-
-    use super::super::tests::alert;
-    use super::super::write_all;
     use super::*;
-    use crate::config::Format;
 
-    const TIMEOUT: Duration = Duration::from_secs(20);
-
-    /// A disk that is full for its first writes, and reports each attempt.
+    /// A disk with some free bytes.
     struct Disk {
-        failures: u32,
-        attempts: Sender<io::Result<String>>,
+        content: Vec<u8>,
+        free: usize,
     }
 
     impl Write for Disk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            if self.failures > 0 {
-                self.failures -= 1;
-                self.attempts.send(Err(io::ErrorKind::StorageFull.into())).unwrap();
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            self.attempts.send(Ok(String::from_utf8(bytes.to_vec()).unwrap())).unwrap();
-            Ok(bytes.len())
+            let taken = bytes.len().min(self.free);
+            self.free -= taken;
+            if taken == 0 { Err(io::ErrorKind::StorageFull.into()) } else { self.content.write(&bytes[..taken]) }
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -125,35 +135,14 @@ mod tests {
         }
     }
 
-    fn sink(failures: u32, counters: &OutputCounters) -> (Sink, Receiver<io::Result<String>>) {
-        let (sender, attempts) = channel();
-        let style = Style { format: Format::Text, keys: JsonKeys::default() };
-        let writer = Box::new(BufWriter::new(Disk { failures, attempts: sender }));
-        (Sink { writer, style, path: None, buffered: 0, stats: OutputStats::new(counters, "file", "disk") }, attempts)
-    }
-
-    #[test]
-    fn alerts_rejected_by_a_full_disk_count_as_written_after_the_retry() {
-        let counters = OutputCounters::of_all_alerts();
-        let (mut sink, attempts) = sink(1, &counters);
-        sink.write(&alert("line"));
-        assert!(!sink.flush());
-        assert_eq!(counters.completed(), 0);
-        assert!(sink.flush());
-        assert_eq!(counters.completed(), 1);
-        drop(sink);
-        assert_eq!(attempts.iter().filter_map(Result::ok).collect::<Vec<_>>(), ["line\n"]);
-    }
-
-    #[test]
-    fn full_disk_is_retried_without_another_alert() {
-        let (sink, attempts) = sink(2, &OutputCounters::of_all_alerts());
-        let (queue, alerts) = sync_channel(1);
-        let writer = std::thread::spawn(move || write_all(&alerts, &mut [Box::new(sink)], &AtomicBool::new(false)));
-        queue.send(alert("line")).unwrap();
-        let results: Vec<_> = (0..3).map(|_| attempts.recv_timeout(TIMEOUT).unwrap().ok()).collect();
-        assert_eq!(results, [None, None, Some("line\n".to_owned())]);
-        drop(queue);
-        writer.join().unwrap();
+    #[tokio::test]
+    async fn line_that_a_full_disk_rejected_is_complete_after_the_retry() {
+        for (free, expected) in [(0, "line\n"), (2, "li\nline\n")] {
+            let mut lines = Lines { writer: Disk { content: Vec::new(), free }, is_torn: false };
+            assert!(matches!(lines.deliver("line").await, Err(Failure::Retryable { .. })));
+            lines.writer.free = 100;
+            lines.deliver("line").await.unwrap();
+            assert_eq!(lines.writer.content, expected.as_bytes());
+        }
     }
 }

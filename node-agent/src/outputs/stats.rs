@@ -43,7 +43,7 @@ impl OutputCounters {
             },
             falco_dropped: counter(
                 "falcosecurity_falco_outputs_queue_num_drops_total",
-                "Alerts dropped because the queue of the local outputs was full.",
+                "Alerts dropped because the queue of a local output was full.",
             ),
             completed: Arc::default(),
         }
@@ -73,12 +73,6 @@ impl OutputCounters {
     /// Counts alerts that failed before they were queued.
     pub(super) fn count_failed(&self, reason: &'static str, alerts: u64) {
         counter_with(self.failed.name, self.failed.description, &[("reason", reason)]).increment(alerts);
-    }
-
-    /// Counts an alert that found the common queue full.
-    pub(super) fn count_queue_full(&self) {
-        self.count_failed("queue_full", 1);
-        self.falco_dropped.increment(1);
     }
 
     fn failed(&self, output: &'static str, reason: &'static str) -> Counter {
@@ -140,6 +134,7 @@ impl OutputStats {
     /// Counts an alert that will not be written, without logging it.
     pub(super) fn count_failed(&self, reason: &'static str) {
         self.counters.failed(self.output, reason).increment(1);
+        self.counters.falco_dropped.increment(u64::from(reason == "queue_full"));
         self.counters.completed.fetch_add(1, Ordering::Release);
     }
 }

@@ -3,13 +3,15 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use tiercel_detection::Alert;
 
-use super::Output;
-use super::line::Style;
-use super::stats::{OutputCounters, OutputStats};
+use super::worker::{Failure, LineWriter};
+
+/// How long one attempt waits for a log daemon that does not read.
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `LOG_USER`, the default facility of syslog(3).
 const FACILITY: u8 = 1;
@@ -21,49 +23,36 @@ const IDENTITY: &str = "tiercel-agent";
 pub(super) struct Syslog {
     socket: UnixDatagram,
     path: PathBuf,
-    style: Style,
-    process_id: u32,
-    stats: OutputStats,
 }
 
 impl Syslog {
-    pub(super) fn open(path: &Path, style: Style, counters: &OutputCounters) -> io::Result<Self> {
-        let stats = OutputStats::new(counters, "syslog", path.display().to_string());
-        Ok(Self { socket: connect(path)?, path: path.to_owned(), style, process_id: std::process::id(), stats })
-    }
-
-    /// Sends a datagram. After a failure it connects again, because a restarted log daemon has a new socket at the same
-    /// path.
-    fn send(&mut self, datagram: &[u8]) -> io::Result<()> {
-        if self.socket.send(datagram).is_ok() {
-            return Ok(());
-        }
-        self.socket = connect(&self.path)?;
-        self.socket.send(datagram).map(drop)
+    pub(super) fn new(path: &Path) -> io::Result<Self> {
+        let socket = UnixDatagram::unbound()?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
+        Ok(Self { socket, path: path.to_owned() })
     }
 }
 
-impl Output for Syslog {
-    fn write(&mut self, alert: &Alert) {
-        let datagram = datagram(alert, &self.style.line(alert), self.process_id, &TimeZone::system());
-        match self.send(datagram.as_bytes()) {
-            Ok(()) => self.stats.written(),
-            Err(error) => self.stats.failed("write_failed", &error),
+impl LineWriter for Syslog {
+    const IS_LOCAL: bool = true;
+
+    fn check(&mut self) -> io::Result<()> {
+        self.path.metadata().map(drop)
+    }
+
+    /// The socket is not connected, because a restarted log daemon has a new socket at the same path.
+    async fn deliver(&mut self, datagram: &str) -> Result<(), Failure> {
+        match self.socket.send_to(datagram.as_bytes(), &self.path) {
+            Ok(_) => Ok(()),
+            Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => Err(Failure::Permanent(error.into())),
+            Err(error) => Err(error.into()),
         }
     }
-}
-
-/// Opens a non-blocking socket: a log daemon that does not read must not delay the other outputs.
-fn connect(path: &Path) -> io::Result<UnixDatagram> {
-    let socket = UnixDatagram::unbound()?;
-    socket.set_nonblocking(true)?;
-    socket.connect(path)?;
-    Ok(socket)
 }
 
 /// Formats a message as in RFC 3164, without the host name, which local sockets omit. Falco's priorities have the numbers
 /// of the severities of syslog.
-fn datagram(alert: &Alert, line: &str, process_id: u32, time_zone: &TimeZone) -> String {
+pub(super) fn datagram(alert: &Alert, line: &str, process_id: u32, time_zone: &TimeZone) -> String {
     let timestamp = jiff::Timestamp::from_nanosecond(i128::from(alert.time.0)).unwrap_or(jiff::Timestamp::MAX);
     let time = jiff::ZonedDateTime::new(timestamp, time_zone.clone()).strftime("%b %e %H:%M:%S");
     format!("<{}>{time} {IDENTITY}[{process_id}]: {line}", FACILITY * 8 + alert.priority.number())

@@ -1,25 +1,33 @@
-//! A thread and a queue for an output that may be slow, so that it delays neither detection nor other outputs.
+//! The thread of one output, so that it delays neither detection nor other outputs.
 //!
-//! A failed attempt is repeated until it succeeds, so that no alert is lost while a server restarts or rejects a token.
-//! Overflow policy: while the queue is full, new alerts are dropped, and also the oldest one if it fails again. Both are
-//! counted.
+//! A failed attempt is repeated until it succeeds, so that no alert is lost while a directory is missing or a server
+//! restarts. Overflow policy: while a lane of the queue is full, its new alerts are dropped, and also the oldest one if it
+//! fails again. Both are counted.
 
 use std::future::Future;
 use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tiercel_detection::Alert;
+use tiercel_proto::Lane;
 use tokio::runtime::Builder;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tracing::debug;
+use tracing::{debug, warn};
 
-use super::Output;
-use super::line::Style;
+use super::queue::{Queue, Queued};
 use super::stats::OutputStats;
 
-/// Lines in the queue: about 4 MB, one minute of a busy node while a server restarts.
-const QUEUE_LINES_MAX: usize = 4_096;
+/// The alert about dropped alerts.
+pub(super) const DROPPED: &str = "Tiercel internal: output dropped alerts";
+
+/// How often a destination is checked while there are no alerts.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a source that can wait checks a full queue.
+const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long one line is retried. A line that a server never accepts must not block the following ones forever.
 const RETRY_TIME_MAX: Duration = Duration::from_hours(24);
@@ -32,6 +40,14 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Delivers lines to one destination.
 pub(super) trait LineWriter: Send + 'static {
+    /// Whether the destination is a file or socket of this machine. It is retried often, but not during shutdown.
+    const IS_LOCAL: bool = false;
+
+    /// Checks the destination at the start and while there are no alerts.
+    fn check(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes one attempt. The implementation limits its duration.
     fn deliver(&mut self, line: &str) -> impl Future<Output = Result<(), Failure>>;
 
@@ -50,73 +66,157 @@ pub(super) enum Failure {
     Permanent(anyhow::Error),
 }
 
-/// The sending end of the queue. When it is dropped, the thread delivers the queued lines and exits.
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Retryable { error: error.into(), delay: Duration::ZERO }
+    }
+}
+
+/// The sending end of the queue. When it is dropped, the thread delivers the queued alerts and exits.
 pub(super) struct Worker {
-    queue: Sender<String>,
-    style: Style,
+    shared: Arc<Shared>,
+}
+
+/// What both ends use.
+struct Shared {
+    queue: Queue,
     stats: OutputStats,
+    /// Whether the last attempt has failed.
+    is_failing: AtomicBool,
+    /// Dropped alerts that were not reported yet.
+    dropped: AtomicU64,
 }
 
 impl Worker {
-    /// Starts the thread and adds it to `threads`.
+    /// Starts the thread and adds it to `threads`. `format` returns the line of an alert.
     pub(super) fn start(
         writer: impl LineWriter,
-        style: Style,
+        format: impl Fn(&Alert) -> String + Send + 'static,
         stats: OutputStats,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<Self> {
-        let (queue, lines) = channel(QUEUE_LINES_MAX);
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(format!("output-{}", stats.output()));
-        let thread_stats = stats.clone();
-        threads.push(thread.spawn(move || runtime.block_on(deliver_all(lines, writer, thread_stats)))?);
-        Ok(Self { queue, style, stats })
+        let shared = Arc::new(Shared { queue: Queue::default(), stats, is_failing: false.into(), dropped: 0.into() });
+        let mut delivery = Delivery { writer, stats: shared.stats.clone(), shared: Arc::clone(&shared) };
+        delivery.check();
+        threads.push(thread.spawn(move || runtime.block_on(delivery.run(format)))?);
+        Ok(Self { shared })
     }
-}
 
-impl Output for Worker {
-    fn write(&mut self, alert: &Alert) {
-        if self.queue.try_send(self.style.line(alert)).is_err() {
-            self.stats.count_failed("queue_full");
+    /// Queues an alert by its priority, or drops it.
+    pub(super) fn try_send(&self, alert: &Arc<Alert>) {
+        // The report of a flood must not be lost in it.
+        self.push(alert, if *alert.rule == *DROPPED { Lane::Critical } else { Lane::of(alert.priority) });
+    }
+
+    /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that fails.
+    pub(super) fn send(&self, alert: &Arc<Alert>) {
+        while self.shared.queue.is_full(Lane::Rest) && !self.shared.is_failing.load(Ordering::Relaxed) {
+            std::thread::sleep(WAIT_INTERVAL);
+        }
+        self.push(alert, Lane::Rest);
+    }
+
+    /// Returns the name of the output and the number of alerts that it has dropped since the previous call, if any.
+    pub(super) fn take_dropped(&self) -> Option<(&'static str, u64)> {
+        let dropped = self.shared.dropped.swap(0, Ordering::Relaxed);
+        (dropped > 0).then(|| (self.shared.stats.output(), dropped))
+    }
+
+    fn push(&self, alert: &Arc<Alert>, lane: Lane) {
+        if !self.shared.queue.push(alert, lane) {
+            self.shared.count_dropped(alert, "queue_full");
         }
     }
 }
 
-async fn deliver_all(mut lines: Receiver<String>, mut writer: impl LineWriter, mut stats: OutputStats) {
-    while let Some(line) = lines.recv().await {
-        deliver(&mut writer, &line, &lines, &mut stats).await;
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.shared.queue.close();
     }
-    writer.finish().await;
 }
 
-/// Delivers or drops one line; `queue` contains the following ones.
-async fn deliver(writer: &mut impl LineWriter, line: &str, queue: &Receiver<String>, stats: &mut OutputStats) {
-    let started = Instant::now();
-    let mut retry_delay = RETRY_DELAY_MIN;
-    loop {
-        let delay = match writer.deliver(line).await {
-            Ok(()) => return stats.written(),
-            Err(Failure::Permanent(error)) => return stats.failed("delivery_failed", &format_args!("{error:#}")),
-            Err(Failure::Retryable { error, delay }) => {
-                let delay = delay.max(retry_delay);
-                debug!(error = format!("{error:#}"), ?delay, "failed to deliver alert");
-                stats.log_failure(&format_args!("{error:#}"));
-                delay
+impl Shared {
+    fn count_dropped(&self, alert: &Alert, reason: &'static str) {
+        // Otherwise an output that rejects everything would cause reports forever.
+        self.dropped.fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
+        self.stats.count_failed(reason);
+    }
+}
+
+/// The receiving end of the queue.
+struct Delivery<W> {
+    writer: W,
+    stats: OutputStats,
+    shared: Arc<Shared>,
+}
+
+impl<W: LineWriter> Delivery<W> {
+    async fn run(mut self, format: impl Fn(&Alert) -> String) {
+        loop {
+            match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
+                Ok(Some(queued)) => {
+                    if self.deliver(&format(&queued.alert), &queued).await.is_break() {
+                        let (output, alerts) = (self.stats.output(), self.shared.queue.len() + 1);
+                        return warn!(output, alerts, "dropped alerts that could not be written before shutdown");
+                    }
+                }
+                Err(_) => self.check(),
+                Ok(None) => return self.writer.finish().await,
+            }
+        }
+    }
+
+    fn check(&mut self) {
+        if let Err(error) = self.writer.check() {
+            self.stats.log_failure(&error);
+        }
+    }
+
+    /// Delivers or drops one line. Breaks if no further line can be delivered.
+    async fn deliver(&mut self, line: &str, queued: &Queued) -> ControlFlow<()> {
+        let started = Instant::now();
+        let mut retry_delay = RETRY_DELAY_MIN;
+        let reason = loop {
+            let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
+            let delay = match self.attempt(line).await {
+                Ok(()) => return ControlFlow::Continue(()),
+                Err(Failure::Permanent(_)) => break if W::IS_LOCAL { "write_failed" } else { "delivery_failed" },
+                Err(Failure::Retryable { .. }) if is_last_attempt => return ControlFlow::Break(()),
+                Err(Failure::Retryable { delay, .. }) => delay.max(retry_delay),
+            };
+            let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), started.elapsed());
+            // The next line waits as well, because the delay protects the destination.
+            tokio::time::sleep(delay).await;
+            if let Some(reason) = drop_reason {
+                break reason;
+            }
+            if !W::IS_LOCAL {
+                retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
             }
         };
-        let drop_reason = drop_reason(queue.len(), started.elapsed());
-        // The next line waits as well, because the delay protects the destination.
-        tokio::time::sleep(delay).await;
-        if let Some(reason) = drop_reason {
-            return stats.count_failed(reason);
+        self.shared.count_dropped(&queued.alert, reason);
+        ControlFlow::Continue(())
+    }
+
+    async fn attempt(&mut self, line: &str) -> Result<(), Failure> {
+        let result = self.writer.deliver(line).await;
+        self.shared.is_failing.store(result.is_err(), Ordering::Relaxed);
+        match &result {
+            Ok(()) => self.stats.written(),
+            Err(Failure::Permanent(error) | Failure::Retryable { error, .. }) => {
+                debug!(error = format!("{error:#}"), "failed to deliver alert");
+                self.stats.log_failure(&format_args!("{error:#}"));
+            }
         }
-        retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
+        result
     }
 }
 
 /// Returns why a line is dropped after a failed attempt; `None` if it is retried.
-fn drop_reason(queued: usize, retried_for: Duration) -> Option<&'static str> {
-    if queued >= QUEUE_LINES_MAX {
+fn drop_reason(is_lane_full: bool, retried_for: Duration) -> Option<&'static str> {
+    if is_lane_full {
         Some("queue_full")
     } else if retried_for >= RETRY_TIME_MAX {
         Some("delivery_failed")
@@ -132,12 +232,11 @@ mod tests {
     use std::sync::mpsc::{SyncSender, sync_channel};
 
     use metrics_exporter_prometheus::PrometheusBuilder;
-    use tiercel_detection::alert::JsonKeys;
 
+    use super::super::queue::LANE_ALERTS_MAX;
     use super::super::stats::OutputCounters;
     use super::super::tests::alert;
     use super::*;
-    use crate::config::Format;
 
     /// Blocks until the other end of the channel sends or is dropped.
     struct Stalled(std::sync::mpsc::Receiver<()>);
@@ -172,25 +271,24 @@ mod tests {
         let accepted = Arc::new(AtomicUsize::new(0));
         let counters = OutputCounters::of_all_alerts();
         let stats = OutputStats::new(&counters, "test", "nowhere");
-        let style = Style { format: Format::Text, keys: JsonKeys::default() };
         let mut threads = Vec::new();
         let writer = Picky { attempts, accepted: Arc::clone(&accepted) };
-        let mut worker = Worker::start(writer, style, stats, &mut threads).unwrap();
-        worker.write(&alert("invalid"));
+        let worker = Worker::start(writer, |alert| alert.output.to_string(), stats, &mut threads).unwrap();
+        worker.try_send(&Arc::new(alert("invalid")));
         (0..2).for_each(|_| attempted.recv().unwrap());
-        (0..QUEUE_LINES_MAX).for_each(|_| worker.write(&alert("valid")));
+        (0..LANE_ALERTS_MAX).for_each(|_| worker.try_send(&Arc::new(alert("valid"))));
         attempted.recv().unwrap();
         drop(worker);
         threads.remove(0).join().unwrap();
-        assert_eq!(accepted.load(Ordering::Relaxed), QUEUE_LINES_MAX);
-        assert_eq!(counters.completed(), QUEUE_LINES_MAX as u64 + 1);
+        assert_eq!(accepted.load(Ordering::Relaxed), LANE_ALERTS_MAX);
+        assert_eq!(counters.completed(), LANE_ALERTS_MAX as u64 + 1);
     }
 
     #[test]
     fn alert_is_retried_for_a_day() {
-        assert_eq!(drop_reason(QUEUE_LINES_MAX - 1, Duration::from_hours(23)), None);
-        assert_eq!(drop_reason(0, Duration::from_hours(24)), Some("delivery_failed"));
-        assert_eq!(drop_reason(QUEUE_LINES_MAX, Duration::ZERO), Some("queue_full"));
+        assert_eq!(drop_reason(false, Duration::from_hours(23)), None);
+        assert_eq!(drop_reason(false, Duration::from_hours(24)), Some("delivery_failed"));
+        assert_eq!(drop_reason(true, Duration::ZERO), Some("queue_full"));
     }
 
     #[test]
@@ -198,12 +296,12 @@ mod tests {
         let recorder = PrometheusBuilder::new().build_recorder();
         let (resume, stalled) = std::sync::mpsc::sync_channel(1);
         metrics::with_local_recorder(&recorder, || {
-            let style = Style { format: Format::Text, keys: JsonKeys::default() };
             let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
             let mut threads = Vec::new();
-            let mut worker = Worker::start(Stalled(stalled), style, stats, &mut threads).unwrap();
+            let worker =
+                Worker::start(Stalled(stalled), |alert| alert.output.to_string(), stats, &mut threads).unwrap();
             // The writer holds one line, or has not taken it yet.
-            (0..QUEUE_LINES_MAX + 11).for_each(|_| worker.write(&alert("line")));
+            (0..LANE_ALERTS_MAX + 11).for_each(|_| worker.try_send(&Arc::new(alert("line"))));
             drop(resume);
             drop(worker);
             threads.remove(0).join().unwrap();

@@ -16,10 +16,10 @@ use super::offending_process::OffendingProcess;
 use super::rule_writers::RuleWriters;
 use super::run_marker::RunMarker;
 use crate::capture::self_protection::{SelfProtection, SelfProtectionError, pinned_signal};
-use crate::capture::{BpfObjects, SelfProtectionSlot};
+use crate::capture::{BpfObjects, SelfProtectionSlot, own_host_pid};
 use crate::clock::boot_ns;
 use crate::detect::RuleWriter;
-use crate::enrich::LinuxHost;
+use crate::enrich::{Host as _, LinuxHost};
 use crate::metrics::counter;
 
 /// The mount point of the BPF file system.
@@ -77,7 +77,7 @@ impl Monitor {
             host: LinuxHost::without_environments(),
             marker: None,
             pinned_signal: None,
-            own_parent: std::os::unix::process::parent_id(),
+            own_parent: own_parent(),
             dropped: 0,
             startup_alert: None,
         };
@@ -214,4 +214,10 @@ impl Monitor {
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         std::iter::once(self.programs.as_fd()).chain(self.files.descriptors()).collect()
     }
+}
+
+/// Returns the ID of the agent's parent on the host.
+fn own_parent() -> u32 {
+    let agent = LinuxHost::without_environments().process(own_host_pid());
+    agent.map_or_else(std::os::unix::process::parent_id, |agent| agent.parent_pid)
 }

@@ -79,9 +79,7 @@ impl OffendingProcess {
         if self.name.is_empty() {
             return;
         }
-        let accounts = host.accounts_of(std::process::id()).unwrap_or_default();
-        let user = accounts.users.into_iter().find(|user| user.id == self.uid);
-        self.user = user.map_or_else(|| self.uid.to_string().into(), |user| user.name);
+        self.user = host.user_name(self.uid).unwrap_or_else(|| self.uid.to_string().into());
     }
 
     /// Returns whether the process manages the agent: init, the parent, or the runtime of its container.

@@ -8,6 +8,7 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 
 use super::file_watch::{READ_BYTES, events};
+use crate::capture::has_host_pids;
 
 /// The events of a file or link.
 const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY.union(MaskFlags::FAN_DELETE_SELF).union(MaskFlags::FAN_MOVE_SELF);
@@ -24,7 +25,7 @@ impl RuleWriters {
     pub fn open() -> Self {
         let flags =
             InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
-        Self(Fanotify::init(flags, EventFFlags::O_RDONLY).ok())
+        Self(Fanotify::init(flags, EventFFlags::O_RDONLY).ok().filter(|_| has_host_pids()))
     }
 
     /// Replaces the watched files and directories. For a link, both the link and its target are watched.
@@ -49,7 +50,7 @@ impl RuleWriters {
         while let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) {
             last = events(&bytes[..length]).last().map(|event| event.pid);
         }
-        // The ID is 0 for a process outside the PID namespace of the agent.
+        // The ID is 0 if the agent was started without CAP_SYS_ADMIN.
         last.filter(|pid| *pid != 0)
     }
 }

@@ -1,15 +1,17 @@
 //! The HTTP server behind the status endpoints.
 
+use std::cell::OnceCell;
+use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
 use actix_web::{App, HttpRequest, HttpResponse, web};
-use anyhow::Context as _;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_http_server::Settings;
-use tracing::{info, warn};
+use tracing::{error, info};
 
 use super::check::{self, Readiness};
 use super::{process, versions};
@@ -22,6 +24,9 @@ const CONNECTIONS_MAX: usize = 64;
 
 /// How often the recorder aggregates histogram samples, which otherwise accumulate between scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often an address is tried that is in use or does not exist yet.
+const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The data that the server reports.
 pub struct Status {
@@ -43,31 +48,63 @@ impl std::fmt::Debug for Status {
     }
 }
 
-/// A running server.
-#[derive(Debug)]
-pub struct Server {
-    /// The address that it listens on, with the port that the kernel assigned if port 0 was configured.
-    pub address: SocketAddr,
-    handle: ServerHandle,
-}
+/// A server that runs, or waits for its address.
+#[derive(Debug, Default)]
+pub struct Server(Rc<OnceCell<ServerHandle>>);
 
 impl Server {
     /// Stops the server after it has answered open requests.
     pub async fn stop(&self) {
-        self.handle.stop(true).await;
+        if let Some(handle) = self.0.get() {
+            handle.stop(true).await;
+        }
     }
 }
 
-/// Starts the server.
-///
-/// # Errors
-/// If the address cannot be used.
-pub fn serve(listen: SocketAddr, status: Status) -> anyhow::Result<Server> {
-    let listener =
-        TcpListener::bind(listen).with_context(|| format!("failed to listen on {listen} (`webserver.listen`)"))?;
-    let address = listener.local_addr().context("failed to read the address of the status server")?;
-    let status = web::Data::new(status);
+/// Starts the server as soon as the address can be used. Detection does not depend on it.
+pub fn serve(listen: SocketAddr, status: Status) -> Server {
     let metrics = status.metrics.clone();
+    actix_rt::spawn(async move {
+        let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
+        loop {
+            interval.tick().await;
+            metrics.run_upkeep();
+        }
+    });
+    let server = Server::default();
+    let handle = Rc::clone(&server.0);
+    // Clients can connect when this function returns.
+    let bound = TcpListener::bind(listen);
+    actix_rt::spawn(async move {
+        let listener = match bound {
+            Ok(listener) => listener,
+            Err(error) => bind_later(listen, &error).await,
+        };
+        if let Err(error) = run(listener, status, &handle).await {
+            error!(%error, "status server failed");
+        }
+    });
+    server
+}
+
+async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
+    let solution = if error.kind() == io::ErrorKind::AddrInUse {
+        "stop Falco or the other agent, or set another port in `webserver`"
+    } else {
+        "check the address in `webserver`"
+    };
+    error!(%listen, %error, "failed to listen for probes and metrics, retrying while detection continues; {solution}");
+    loop {
+        tokio::time::sleep(BIND_INTERVAL).await;
+        if let Ok(listener) = TcpListener::bind(listen) {
+            return listener;
+        }
+    }
+}
+
+async fn run(listener: TcpListener, status: Status, handle: &OnceCell<ServerHandle>) -> io::Result<()> {
+    let address = listener.local_addr()?;
+    let status = web::Data::new(status);
     let app = move || {
         App::new()
             .app_data(status.clone())
@@ -83,23 +120,10 @@ pub fn serve(listen: SocketAddr, status: Status) -> anyhow::Result<Server> {
         connections_max: CONNECTIONS_MAX,
         cancels_requests: false,
     };
-    let server =
-        tiercel_http_server::serve(listener, settings, None, app).context("failed to start the status server")?;
-    let handle = server.handle();
-    actix_rt::spawn(async move {
-        if let Err(error) = server.await {
-            warn!(%error, "status server failed");
-        }
-    });
-    actix_rt::spawn(async move {
-        let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
-        loop {
-            interval.tick().await;
-            metrics.run_upkeep();
-        }
-    });
+    let server = tiercel_http_server::serve(listener, settings, None, app)?;
+    handle.get_or_init(|| server.handle());
     info!(%address, "status server started");
-    Ok(Server { address, handle })
+    server.await
 }
 
 async fn healthz() -> HttpResponse {

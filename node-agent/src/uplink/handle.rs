@@ -7,6 +7,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use tiercel_detection::Alert;
+use tiercel_proto::Lane;
 use tiercel_proto::mtls::{Credentials, Role, TlsFileError};
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,6 +23,7 @@ use super::worker::{COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
 #[derive(Debug, Clone)]
 pub struct UplinkHandle {
     commands: mpsc::Sender<WorkerCommand>,
+    bulk: mpsc::Sender<Vec<Alert>>,
     status: SharedStatus,
     credentials: Credentials,
 }
@@ -29,15 +31,19 @@ pub struct UplinkHandle {
 impl UplinkHandle {
     /// Queues alerts without blocking. Returns them if the queue is full or the uplink has stopped.
     pub fn try_send(&self, alerts: Vec<Alert>) -> Result<(), Vec<Alert>> {
-        let Ok(permit) = self.commands.try_reserve() else { return Err(alerts) };
-        permit.send(WorkerCommand::Append(alerts));
+        let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else { return Err(alerts) };
+        append(alerts, urgent, bulk);
         Ok(())
     }
 
     /// Queues alerts when there is room. Returns false if the uplink has stopped.
     pub fn send(&self, alerts: Vec<Alert>) -> impl Future<Output = bool> + use<> {
-        let commands = self.commands.clone();
-        async move { commands.send(WorkerCommand::Append(alerts)).await.is_ok() }
+        let (commands, bulk) = (self.commands.clone(), self.bulk.clone());
+        async move {
+            let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else { return false };
+            append(alerts, urgent, bulk);
+            true
+        }
     }
 
     /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink has stopped.
@@ -86,6 +92,17 @@ impl UplinkHandle {
     }
 }
 
+/// Queues the critical alerts with the commands, and the others separately.
+fn append(mut alerts: Vec<Alert>, urgent: mpsc::Permit<'_, WorkerCommand>, bulk: mpsc::Permit<'_, Vec<Alert>>) {
+    let critical: Vec<_> = alerts.extract_if(.., |alert| Lane::of(alert.priority) == Lane::Critical).collect();
+    if !critical.is_empty() {
+        urgent.send(WorkerCommand::AppendCritical(critical));
+    }
+    if !alerts.is_empty() {
+        bulk.send(alerts);
+    }
+}
+
 /// Why the uplink cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -108,9 +125,10 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     let credentials = Credentials::load(config.tls.clone(), Role::Agent)?;
     let spool = Spool::open(config.spool.clone())?;
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
+    let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
-    let worker = Worker::new(spool, fallback, &config, worker_inbox, connection);
-    let handle = UplinkHandle { commands, status: worker.status(), credentials: credentials.clone() };
+    let worker = Worker::new(spool, fallback, &config, worker_inbox, bulk_inbox, connection);
+    let handle = UplinkHandle { commands, bulk, status: worker.status(), credentials: credentials.clone() };
     let renewal = Renewal {
         credentials: credentials.clone(),
         files: config.tls,

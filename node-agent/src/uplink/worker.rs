@@ -19,6 +19,9 @@ use super::state_machine::{Command, Input, Jitter, StateMachine};
 /// Commands in the queue: some 10,000 alerts. If it is full, detection waits.
 pub(super) const COMMANDS_MAX: usize = 256;
 
+/// Alerts below critical after which the worker handles commands again: the work of some milliseconds.
+const TURN_ALERTS_MAX: usize = 1_024;
+
 /// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the limit of a gRPC message.
 const BATCH_LIMITS: BatchLimits = BatchLimits { items_max: 256, bytes_max: 512 * 1024 };
 
@@ -28,8 +31,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// Commands for the worker.
 #[derive(Debug)]
 pub(super) enum WorkerCommand {
-    /// Append alerts to the spool and send them.
-    Append(Vec<Alert>),
+    /// Append critical alerts to the spool and send them.
+    AppendCritical(Vec<Alert>),
     /// Set the content of the next heartbeats.
     Report(NodeReport),
     /// Process an event of a connection.
@@ -49,6 +52,8 @@ pub(super) struct Worker {
     fallback: Option<Fallback>,
     state: StateMachine,
     inbox: mpsc::Receiver<WorkerCommand>,
+    /// Alerts below critical. A flood of them must not delay critical alerts and acks.
+    bulk: mpsc::Receiver<Vec<Alert>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
     counters: Counters,
@@ -83,6 +88,7 @@ impl Worker {
         fallback: Option<Fallback>,
         config: &UplinkConfig,
         inbox: mpsc::Receiver<WorkerCommand>,
+        bulk: mpsc::Receiver<Vec<Alert>>,
         connection: mpsc::Sender<ConnectionCommand>,
     ) -> Self {
         let now = Instant::now();
@@ -99,6 +105,7 @@ impl Worker {
             fallback,
             state: StateMachine::new(config.aggregators.clone(), now),
             inbox,
+            bulk,
             connection,
             counters,
             attempt: Attempt(0),
@@ -123,11 +130,16 @@ impl Worker {
     pub(super) async fn run(mut self) {
         loop {
             let wake_at = self.wake_at(Instant::now());
-            match tokio::time::timeout_at(wake_at.into(), self.inbox.recv()).await {
-                Ok(Some(command)) => self.handle_all(command),
-                Ok(None) => break,
-                Err(_) => {}
+            tokio::select! {
+                biased;
+                command = self.inbox.recv() => match command {
+                    Some(command) => self.handle_all(command),
+                    None => break,
+                },
+                Some(alerts) = self.bulk.recv() => self.spool.append(&alerts, Instant::now()),
+                () = tokio::time::sleep_until(wake_at.into()) => {}
             }
+            self.append_bulk(TURN_ALERTS_MAX);
             let now = Instant::now();
             self.sync(now);
             self.send_all(now);
@@ -158,11 +170,21 @@ impl Worker {
         }
     }
 
+    /// Appends queued alerts below critical until the limit is reached.
+    fn append_bulk(&mut self, mut limit: usize) {
+        while limit > 0
+            && let Ok(alerts) = self.bulk.try_recv()
+        {
+            limit = limit.saturating_sub(alerts.len());
+            self.spool.append(&alerts, Instant::now());
+        }
+    }
+
     fn handle(&mut self, command: WorkerCommand) {
         let now = Instant::now();
         match command {
-            WorkerCommand::Append(alerts) => {
-                self.has_unsynced_critical |= alerts.iter().any(|alert| Lane::of(alert.priority) == Lane::Critical);
+            WorkerCommand::AppendCritical(alerts) => {
+                self.has_unsynced_critical = true;
                 self.spool.append(&alerts, now);
             }
             WorkerCommand::Report(report) => self.report = report,
@@ -275,6 +297,7 @@ impl Worker {
     }
 
     fn sync_all(&mut self) {
+        self.append_bulk(usize::MAX);
         let now = Instant::now();
         Lane::ALL.into_iter().for_each(|lane| self.spool.sync(lane, now));
         self.has_unsynced_critical = false;

@@ -7,6 +7,9 @@
     reason = "a test stops at the first failure, and reports that it is skipped"
 )]
 
+mod falco;
+mod host;
+mod outputs;
 mod rules;
 
 use std::fs;
@@ -238,7 +241,7 @@ fn issue_identity(folder: &Path) -> String {
 
 /// Returns the places that a test runs in; none if it is skipped.
 fn places() -> Vec<Place> {
-    if can_capture() { vec![Place::Host] } else { Vec::new() }
+    if can_capture() { vec![Place::Host, Place::Pod] } else { Vec::new() }
 }
 
 /// Returns whether BPF programs can be loaded. Otherwise prints that the test is skipped.
@@ -332,25 +335,24 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
 }
 
 #[test]
-fn sigusr1_reopens_the_output_file() {
+fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
+    const STATE: &str = "export STATE_DIRECTORY=$PWD";
     if !can_capture() {
         return;
     }
-    let shell = std::cell::RefCell::new(Shell::start());
-    let agent = Agent::start(shell.borrow().process.id());
-    shell.borrow_mut().run("cat /etc/shadow >/dev/null");
-    agent.wait("the first alert is written", || agent.alerts().len() == 1);
-    fs::rename(agent.path("alerts.jsonl"), agent.path("alerts.jsonl.1")).unwrap();
-    agent.signal(nix::sys::signal::Signal::SIGUSR1);
-    agent.wait("the new file is created", || {
-        agent.path("alerts.jsonl").exists() || {
-            shell.borrow_mut().run("cat /etc/shadow >/dev/null");
-            false
-        }
-    });
-    let (status, folder) = agent.stop();
-    assert_eq!(status.code(), Some(0));
-    assert!(fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap().contains("Shadow read"));
+    let mut shell = Shell::start();
+    let mut agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", STATE);
+    // The limit is lowered again after it was recorded, so that the test need not use it up.
+    shell.run(&format!("prlimit --pid {} --cpu=8", agent.pid()));
+    agent.wait("the limit is recorded", || agent.read("running").contains("\"cpu_seconds_max\":8"));
+    shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
+    agent.wait("the kernel kills the agent", || agent.get("/metrics").is_empty());
+    agent.process.wait().unwrap();
+    let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", STATE);
+    let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
+    assert!(alert["output"].as_str().unwrap().contains("its CPU time limit of"), "{alert}");
+    agent.stop();
 }
 
 #[test]

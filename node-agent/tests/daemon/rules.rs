@@ -58,6 +58,7 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
         assert_eq!(agent.metric("tiercel_agent_rule_files{state=\"previous_version\"}"), 1);
         shell.run("cat /etc/shadow >/dev/null");
         agent.nth_alert("Shadow read", 1);
+        agent.stop();
     }
 }
 
@@ -69,7 +70,7 @@ fn new_rules_get_the_environment_without_a_restart() {
         let rules = [
             ("Argument", "evt.type = execve and evt.arg.env contains COLOR", "COLOR=red /bin/true"),
             ("Variable", "evt.type = execve and proc.env[COLOR] = blue", "COLOR=blue /bin/true"),
-            ("Running", "evt.type = chdir and proc.env contains CARGO_MANIFEST_DIR", "cd /"),
+            ("Running", "evt.type = chdir and proc.env contains /", "cd /"),
         ];
         for (name, condition, command) in rules {
             fs::write(agent.path("rules.d/new.yaml"), rule(name, condition, "o")).unwrap();

@@ -123,8 +123,8 @@ spec:
             runAsUser: 0
             capabilities:
               drop: [ALL]
-              # BPF programs, /proc of other users, and their files and sockets.
-              add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE]
+              # BPF programs, /proc of other users, their files and sockets, and the name service of the host.
+              add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT]
             seccompProfile: {type: RuntimeDefault}
             # Other types, and the default profile of AppArmor, deny access to the host.
             seLinuxOptions: {type: spc_t}

@@ -15,7 +15,7 @@ allowHostNetwork: false
 allowHostPorts: false
 allowPrivilegedContainer: false
 allowPrivilegeEscalation: false
-allowedCapabilities: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE]
+allowedCapabilities: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT]
 requiredDropCapabilities: []
 readOnlyRootFilesystem: true
 seccompProfiles: [runtime/default]

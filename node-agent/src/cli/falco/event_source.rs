@@ -1,13 +1,15 @@
 //! The event sources of a run, with the evaluation of their events.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_agent::capture::scap::Reader;
 use tiercel_agent::capture::{KernelEvent, Progress, Source};
-use tiercel_agent::detect::Detector;
+use tiercel_agent::detect::{Detector, TICK};
 use tiercel_agent::enrich::ContainerOptions;
+use tiercel_agent::enrich::name_service::NameService;
+use tiercel_agent::enrich::name_service::helper::Helper;
 use tiercel_agent::enrich::scap::CaptureState;
 use tiercel_agent::input::{Input, kernel_options};
 use tiercel_detection::event::Timestamp;
@@ -25,7 +27,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// A source of events with its rules.
 pub(super) enum EventSource {
     /// The kernel of this machine.
-    Live { source: Box<dyn Source>, detector: Box<Detector>, batch: Vec<KernelEvent>, boot_ns: u64 },
+    Live { source: Box<dyn Source>, detector: Box<Detector>, batch: Vec<KernelEvent>, boot_ns: u64, ticked_at: Instant },
     /// A capture file.
     Capture { reader: Box<Reader>, state: Box<CaptureState>, engine: Box<Engine>, events: u64 },
     /// Kubernetes audit events.
@@ -63,7 +65,20 @@ impl EventSources {
         Ok(Self(sources))
     }
 
-    /// Evaluates the events that are ready, and calls `handle` for each event with its alerts. Returns false if all sources
+    /// Returns the alerts of events that have waited for metadata: those that are due, or all at the end of the run.
+    pub(super) fn delayed_alerts(&mut self, is_end: bool) -> Vec<Alert> {
+        let Some(EventSource::Live { detector, ticked_at, .. }) = self.0.first_mut() else { return Vec::new() };
+        if is_end {
+            return detector.finish();
+        }
+        if ticked_at.elapsed() < TICK {
+            return Vec::new();
+        }
+        *ticked_at = Instant::now();
+        detector.tick()
+    }
+
+    /// Evaluates the events that are ready, and calls `handle` for each event or live batch with its alerts. Returns false if all sources
     /// have ended.
     pub(super) fn evaluate(&mut self, mut handle: impl FnMut(&Position, Vec<Alert>) -> bool) -> anyhow::Result<bool> {
         let mut ended = Vec::new();
@@ -87,9 +102,20 @@ impl EventSource {
     }
 
     fn live(rules: RuleSet, context: &OutputContext) -> anyhow::Result<Self> {
-        let input = Input::live(&kernel_options(&rules), &ContainerOptions::default(), &context.hostname)?;
-        let detector = Box::new(Detector::new(input.enricher, rules, context.clone()));
-        Ok(Self::Live { source: input.source, detector, batch: Vec::new(), boot_ns: input.boot_ns })
+        if NameService::get().is_none() {
+            NameService::start(Helper::start());
+        }
+        let containers = ContainerOptions::default();
+        let input = Input::live(&kernel_options(&rules), &containers, &context.hostname)?;
+        let mut detector = Box::new(Detector::new(input.enricher, rules, context.clone()));
+        detector.set_metadata_timeout(containers.metadata_timeout);
+        Ok(Self::Live {
+            source: input.source,
+            detector,
+            batch: Vec::new(),
+            boot_ns: input.boot_ns,
+            ticked_at: Instant::now(),
+        })
     }
 
     fn capture(path: &Path, rules: RuleSet, context: &OutputContext) -> anyhow::Result<Self> {
@@ -112,13 +138,14 @@ impl EventSource {
                 });
             }
             Self::Idle => std::thread::sleep(IDLE_TIMEOUT),
-            Self::Live { source, detector, batch, boot_ns } => {
+            Self::Live { source, detector, batch, boot_ns, .. } => {
                 let drained = source.next_batch(batch)?;
                 let dropped = source.drops().undelivered();
-                for kernel_event in batch.drain(..) {
-                    let alerts = detector.handle(std::slice::from_ref(&kernel_event));
+                if let Some(last_ns) = batch.last().map(|last| last.boot_ns) {
+                    let alerts = detector.handle(batch);
+                    batch.clear();
                     let events = detector.counters().received;
-                    let time = Timestamp(*boot_ns + kernel_event.boot_ns);
+                    let time = Timestamp(*boot_ns + last_ns);
                     if !handle(&Position { time, events, dropped, is_syscall: true }, alerts) {
                         return Ok(false);
                     }

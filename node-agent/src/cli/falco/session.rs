@@ -11,6 +11,7 @@ use tiercel_agent::config::{DropAction, OutputsConfig};
 use tiercel_agent::detect::{DetectMetrics, RuleWatch};
 use tiercel_agent::internal_alert;
 use tiercel_agent::outputs::Outputs;
+use tiercel_agent::status::HEARTBEAT;
 use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, OutputContext, Priority, RuleSet};
 use tracing::{error, info, warn};
@@ -64,10 +65,12 @@ pub(super) fn run(
         statistics: Statistics::default(),
         metrics: DetectMetrics::default(),
         must_exit: false,
+        is_live: settings.syscalls && matches!(settings.engine, EngineKind::Live),
         outputs,
         context,
     };
     let ended = session.run(&mut sources, watch, conditions);
+    session.send(sources.delayed_alerts(true));
     if !session.outputs.finish(Instant::now() + FINISH_TIMEOUT) {
         error!("outputs did not write all alerts in time");
     }
@@ -89,6 +92,8 @@ struct Session {
     metrics: DetectMetrics,
     drops: DropMonitor,
     must_exit: bool,
+    /// Whether events are lost if the run waits for an output.
+    is_live: bool,
 }
 
 impl Session {
@@ -98,17 +103,21 @@ impl Session {
         mut watch: RuleWatch,
         conditions: &StopConditions<'_>,
     ) -> anyhow::Result<Ended> {
+        let mut ticked_at = Instant::now();
         loop {
             if conditions.signals.must_stop() || conditions.until.is_some_and(|until| Instant::now() >= until) {
                 return Ok(Ended::Done);
             }
-            if conditions.signals.take_reopen() {
-                self.outputs.reopener().reopen();
+            if ticked_at.elapsed() >= HEARTBEAT {
+                ticked_at = Instant::now();
+                let alerts = self.outputs.tick(ticked_at, &self.context);
+                self.outputs.try_send(&alerts);
             }
             let must_restart = conditions.signals.take_restart() || watch.take_change(Instant::now());
             if must_restart && self.can_restart(conditions) {
                 return Ok(Ended::Restart);
             }
+            self.send(sources.delayed_alerts(false));
             let has_more = sources.evaluate(|position, alerts| {
                 self.send(alerts);
                 if position.is_syscall
@@ -131,8 +140,12 @@ impl Session {
         self.metrics.count(&alerts);
         for alert in alerts {
             self.statistics.count(&alert);
-            self.outputs.send(alert);
+            self.write(alert);
         }
+    }
+
+    fn write(&self, alert: Alert) {
+        if self.is_live { self.outputs.try_send(&[alert]) } else { self.outputs.send(alert) }
     }
 
     /// Returns whether the new configuration is valid. Otherwise the run continues with the previous one.
@@ -144,7 +157,7 @@ impl Session {
         error!("invalid configuration, keeping the previous one: {failure:#}");
         let rule = "Falco internal: hot restart failure";
         let fields = vec![internal_alert::text("reason", &format!("{failure:#}"))];
-        self.outputs.send(internal_alert::alert(&self.context, rule, Priority::Critical, rule, fields, now()));
+        self.write(internal_alert::alert(&self.context, rule, Priority::Critical, rule, fields, now()));
         false
     }
 
@@ -158,7 +171,7 @@ impl Session {
                 DropAction::Alert => {
                     let fields = vec![internal_alert::text("n_drops", &due.dropped.to_string())];
                     let alert = internal_alert::alert(&self.context, rule, Priority::Debug, &message, fields, time);
-                    self.outputs.send(alert);
+                    self.write(alert);
                 }
                 DropAction::Exit => {
                     error!("{message}");

@@ -10,7 +10,6 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) struct Signals {
     stop: Arc<AtomicBool>,
     restart: Arc<AtomicBool>,
-    reopen: Arc<AtomicBool>,
 }
 
 impl Signals {
@@ -22,7 +21,7 @@ impl Signals {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let mut hang_up = signal(SignalKind::hangup())?;
-        let mut user = signal(SignalKind::user_defined1())?;
+        tiercel_agent::shutdown::ignore_rotation_signal()?;
         drop(entered);
         let received = signals.clone();
         let handle = async move {
@@ -31,7 +30,6 @@ impl Signals {
                     _ = interrupt.recv() => &received.stop,
                     _ = terminate.recv() => &received.stop,
                     _ = hang_up.recv() => &received.restart,
-                    _ = user.recv() => &received.reopen,
                 };
                 flag.store(true, Ordering::Release);
             }
@@ -48,10 +46,5 @@ impl Signals {
     /// Returns whether a restart was requested since the last call.
     pub(super) fn take_restart(&self) -> bool {
         self.restart.swap(false, Ordering::AcqRel)
-    }
-
-    /// Returns whether reopening the outputs was requested since the last call.
-    pub(super) fn take_reopen(&self) -> bool {
-        self.reopen.swap(false, Ordering::AcqRel)
     }
 }

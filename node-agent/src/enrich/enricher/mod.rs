@@ -1,6 +1,7 @@
 //! Converts kernel events into events for the rules, and tracks the state of the host that this requires.
 
 mod counters;
+mod names;
 mod process_lookup;
 mod resync;
 mod state_update;
@@ -20,6 +21,7 @@ use crate::enrich::file_identity::FileIdentities;
 use crate::enrich::host::{Host, Snapshot};
 use crate::enrich::kind::kind_of;
 use crate::enrich::lookup::LookupBudget;
+use crate::enrich::name_service::NameService;
 use crate::enrich::on_demand::OnDemandState;
 use crate::enrich::parameters::{self, Built, ParameterContext};
 use crate::enrich::process::{ProcessInstance, ProcessTable};
@@ -46,6 +48,8 @@ pub struct Options {
     pub event_kinds: KindSet,
     /// Provides host state that rules read during evaluation; `None` during a replay.
     pub host_state: Option<Arc<OnDemandState>>,
+    /// Knows the users and groups that are not in the files of the host; `None` during a replay.
+    pub name_service: Option<&'static NameService>,
 }
 
 impl Options {
@@ -62,7 +66,7 @@ impl Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { process_tree: None, event_kinds: KindSet::all(), host_state: None }
+        Self { process_tree: None, event_kinds: KindSet::all(), host_state: None, name_service: None }
     }
 }
 
@@ -92,7 +96,7 @@ impl Enricher {
     pub fn new(snapshot: &Snapshot, host: Box<dyn Host>, options: Options) -> Self {
         let mut enricher = Self {
             processes: ProcessTable::default(),
-            accounts: Accounts::new(&snapshot.accounts),
+            accounts: Accounts::new(&snapshot.accounts, options.name_service),
             containers: Containers::new(snapshot.namespaces),
             identities: FileIdentities::default(),
             sockets: SocketTable::default(),
@@ -163,13 +167,15 @@ impl Enricher {
         self.containers.awaits_metadata(id)
     }
 
-    /// Returns whether the metadata of the event's container is still pending.
+    /// Returns whether the metadata of the event's container or the name of a user or group is still pending.
     pub fn awaits_metadata(&self, event: &Event) -> bool {
         event.process.container.as_ref().is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
+            || self.awaits_names(event)
     }
 
-    /// Updates the container of an event with metadata received in the meantime.
+    /// Updates an event with metadata received in the meantime.
     pub fn complete(&self, event: &mut Event) {
+        self.complete_names(event);
         let current = event.process.container.as_ref().and_then(|container| self.containers.current(container));
         if let Some(current) = current {
             Arc::make_mut(&mut event.process).container = Some(current);
@@ -203,7 +209,10 @@ impl Enricher {
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
-        let event = self.build_event(id, kernel_event);
+        let mut event = self.build_event(id, kernel_event);
+        if let Some(event) = &mut event {
+            self.find_missing_names(id, event, kernel_event.boot_ns);
+        }
         if let KernelEventData::Exit(exit) = &kernel_event.data
             && exit.last_thread
         {
@@ -298,7 +307,7 @@ impl Enricher {
     }
 
     fn build(&mut self, kind: EventKind, process: Arc<Process>, kernel_event: &KernelEvent) -> Option<Built> {
-        let scope = self.containers.account_scope(process.container.as_ref(), process.mount_namespace, None);
+        let scope = self.scope_of(&process);
         let mut context = ParameterContext {
             process,
             thread_id: kernel_event.tid,

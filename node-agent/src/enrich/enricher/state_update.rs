@@ -54,6 +54,7 @@ impl Enricher {
         };
         let container = self.containers.of(&origin, now_ns, self.host.as_mut());
         let scope = self.containers.account_scope(container.as_ref(), task.namespaces[1], Some(id.pid));
+        self.reload_accounts(&scope, false, now_ns);
         let names = self.names_of(task, &scope);
         if !self.processes.is_running(id) {
             let key = ProcessKey { pid: id.pid, started_boot_ns: kernel_event.started_boot_ns };
@@ -159,7 +160,7 @@ impl Enricher {
             return;
         }
         let ids = [kernel_event.uid, kernel_event.gid, process.login_user.id];
-        let scope = self.containers.account_scope(process.container.as_ref(), process.mount_namespace, None);
+        let scope = self.scope_of(process);
         let names = AccountNames::find(&self.accounts, &scope, ids);
         self.processes.update(id, |process| names.apply(process));
     }

@@ -64,7 +64,7 @@ impl HostState for OnDemandState {
 /// Returns the directory of the event's process in `/proc`; `None` if it has exited.
 fn directory_of(event: &Event) -> Option<PathBuf> {
     let key = event.process.key;
-    let directory = PathBuf::from(format!("/proc/{}", key.pid));
+    let directory = crate::capture::host_proc().join(key.pid.to_string());
     let started = stat(&directory)?.starttime;
     (key.started_boot_ns == 0 || started == ticks_of(key.started_boot_ns)).then_some(directory)
 }

@@ -321,7 +321,7 @@ fn container_users_are_read_after_the_first_exec() {
     task_of(&mut early).uid = 1000;
     enricher.handle(&early);
     let event = enricher.handle(&KernelEvent { uid: 1000, ..open(200, "/x") }).unwrap();
-    assert_eq!(&*event.process.user.name, "alice", "before the first exec, the root directory may be that of the host");
+    assert_eq!(&*event.process.user.name, "<NA>", "before the first exec, the root directory may be that of the host");
     let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
     task_of(&mut entry).uid = 1000;
     let event = enricher.handle(&entry).unwrap();
@@ -329,8 +329,9 @@ fn container_users_are_read_after_the_first_exec() {
     assert_eq!((&*container.id, &*container.full_id, &*container.engine), ("3ad7b26ded6d", ID, "docker"));
     assert_eq!((&container.name, container.privileged), (&None, None));
     assert_eq!((&*event.process.user.name, &*event.process.group.name), ("app", "root"));
-    enricher.handle(&entry);
-    assert_eq!(host.queries().iter().filter(|query| query.starts_with("accounts")).count(), 1);
+    (0..10).for_each(|_| drop(enricher.handle(&entry)));
+    let reads = host.queries().iter().filter(|query| query.starts_with("accounts")).count();
+    assert!(reads <= 2, "they are read again at most once per second, not {reads} times");
     assert_eq!(enricher.counters().containers, 1);
 }
 

@@ -4,10 +4,12 @@ mod program;
 mod syslog;
 
 use std::fs;
+use std::path::Path;
 
 use tiercel_detection::Priority;
 use tiercel_detection::event::Timestamp;
 
+use super::queue::LANE_ALERTS_MAX;
 use super::*;
 use crate::config::{FileOutput, Format};
 
@@ -45,23 +47,113 @@ fn alerts_are_appended_to_the_file_in_order() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "before\none\ntwo\n");
 }
 
-#[test]
-fn alerts_after_rotation_go_to_the_new_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("alerts.log");
-    let file = FileOutput { path: path.clone(), format: Format::Json };
-    let mut outputs = Outputs::start(&to_file(file)).unwrap();
-    fs::rename(&path, folder.path().join("alerts.log.1")).unwrap();
-    outputs.reopener().reopen();
-    outputs.try_send(&[alert("after")]);
-    assert!(outputs.finish(soon()));
-    assert!(fs::read_to_string(&path).unwrap().contains("\"output\":\"after\""));
+fn text_file(path: &Path) -> Outputs {
+    Outputs::start(&to_file(FileOutput { path: path.to_owned(), format: Format::Text })).unwrap()
+}
+
+#[track_caller]
+fn wait_for_completed(outputs: &Outputs, alerts: u64) {
+    let deadline = soon();
+    while outputs.completed() < alerts {
+        assert!(Instant::now() < deadline, "{} of {alerts} alerts were written", outputs.completed());
+        std::thread::sleep(FINISH_POLL_INTERVAL);
+    }
+}
+
+fn shell(folder: &Path, script: &str) {
+    assert!(std::process::Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap().success());
+}
+
+fn tick(outputs: &mut Outputs) -> Vec<Alert> {
+    let context = OutputContext { hostname: "web-1".into(), time_zone: TimeZone::UTC, time_format: Default::default() };
+    outputs.tick(Instant::now(), &context)
 }
 
 #[test]
-fn file_that_cannot_be_opened_is_an_error() {
-    let file = FileOutput { path: "/proc/nowhere/alerts.log".into(), format: Format::Json };
-    assert!(Outputs::start(&to_file(file)).is_err());
+fn alerts_go_to_the_file_that_has_the_path_now() {
+    for (change, is_reported) in [
+        ("mv log/alerts log/alerts.1", false),
+        ("mv log/alerts log/alerts.1; touch log/alerts; rm log/alerts.1", false),
+        ("cp log/alerts log/alerts.1; : >log/alerts", false),
+        ("mv log old; mkdir log", false),
+        ("rm log/alerts", true),
+        ("touch empty; mv empty log/alerts", true),
+        ("rm -r log; mkdir log", true),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        shell(folder.path(), "mkdir log");
+        let path = folder.path().join("log/alerts");
+        let mut outputs = text_file(&path);
+        outputs.try_send(&[alert("before")]);
+        wait_for_completed(&outputs, 1);
+        shell(folder.path(), change);
+        outputs.try_send(&[alert("after")]);
+        wait_for_completed(&outputs, 2);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "after\n", "{change}");
+        assert_eq!(tick(&mut outputs).iter().any(|alert| *alert.rule == *FILE_REMOVED), is_reported, "{change}");
+    }
+}
+
+#[test]
+fn alerts_wait_until_the_file_can_be_written() {
+    for (obstacle, repair) in [
+        (":", "mkdir log"),
+        ("mkdir -p log/alerts", "rmdir log/alerts"),
+        ("mkdir log; mkfifo log/alerts", "rm log/alerts"),
+        ("mkdir log; ln -s /dev/full log/alerts", "rm log/alerts"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        shell(folder.path(), obstacle);
+        let path = folder.path().join("log/alerts");
+        let outputs = text_file(&path);
+        outputs.try_send(&[alert("one"), alert("two")]);
+        shell(folder.path(), &format!("sleep 0.05; {repair}"));
+        wait_for_completed(&outputs, 2);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "one\ntwo\n", "{obstacle}");
+    }
+}
+
+#[test]
+fn missing_file_delays_neither_a_replay_nor_the_shutdown() {
+    let mut outputs = text_file("/proc/nowhere/alerts.log".as_ref());
+    (0..2 * LANE_ALERTS_MAX).for_each(|_| outputs.send(alert("lost")));
+    assert!(outputs.finish(soon()));
+}
+
+#[test]
+fn grpc_server_starts_when_its_socket_can_be_created() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("run/falco.sock");
+    shell(folder.path(), "touch run");
+    let grpc = GrpcOutput::Unix(socket.clone());
+    let mut outputs = Outputs::start(&OutputsConfig { grpc: Some(grpc), ..OutputsConfig::default() }).unwrap();
+    shell(folder.path(), "rm run");
+    tick(&mut outputs);
+    std::os::unix::net::UnixStream::connect(socket).unwrap();
+}
+
+#[test]
+fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
+    use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
+    for (cheap, urgent) in [(Notice, Critical), (Warning, Critical), (Error, Emergency), (Debug, Warning)] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("log/alerts");
+        let mut outputs = text_file(&path);
+        for _ in 0..20 {
+            outputs.try_send(&vec![Alert { priority: cheap, ..alert("cheap") }; LANE_ALERTS_MAX / 10]);
+            outputs.try_send(&[Alert { priority: urgent, ..alert("urgent") }]);
+        }
+        let reports = tick(&mut outputs);
+        outputs.try_send(&reports);
+        outputs.try_send(&vec![Alert { priority: cheap, ..alert("cheap") }; 100]);
+        assert!(tick(&mut outputs).is_empty(), "reports are rate-limited");
+        shell(folder.path(), "sleep 0.1; mkdir log");
+        assert!(outputs.finish(soon()));
+        let written = fs::read_to_string(&path).unwrap();
+        // One cheap alert may have left the queue before.
+        let first = |text| written.lines().take(22).filter(|line| line.contains(text)).count();
+        assert_eq!((first("urgent"), first(DROPPED)), (20, 1), "{cheap:?}");
+    }
 }
 
 #[test]

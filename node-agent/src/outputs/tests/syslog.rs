@@ -46,7 +46,12 @@ fn restarted_log_daemon_receives_later_alerts() {
 }
 
 #[test]
-fn missing_system_log_is_an_error() {
-    let error = Outputs::start(&to_socket("/nowhere/log".as_ref())).unwrap_err();
-    assert_eq!(error.to_string(), "failed to open /nowhere/log");
+fn log_daemon_that_starts_later_receives_all_alerts() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("log");
+    let outputs = Outputs::start(&to_socket(&path)).unwrap();
+    // More than the socket can hold.
+    (0..1_000).for_each(|number| outputs.try_send(&[alert(&number.to_string())]));
+    let daemon = UnixDatagram::bind(&path).unwrap();
+    (0..1_000).for_each(|number| assert!(received(&daemon).ends_with(&format!(": {number}"))));
 }

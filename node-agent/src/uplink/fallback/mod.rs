@@ -12,7 +12,7 @@ use tiercel_proto::{Envelope, Lane};
 
 use self::deadline::Deadline;
 use super::spool::{FallbackBatch, Spool};
-use crate::outputs::{Outputs, Reopener};
+use crate::outputs::Outputs;
 
 /// How often alerts are written. The worker calls [`Fallback::tick`] at least as often.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// default of `net.unix.max_dgram_qlen`.
 const ALERTS_MAX: usize = 10;
 
-/// Alerts that are written during shutdown if the disk fails: the size of the queue of an output.
+/// Alerts that are written during shutdown if the disk fails: they fit into the queue of an output.
 const LAST_ALERTS_MAX: usize = 4_096;
 
 /// How long the output may take to write the remaining alerts during shutdown.
@@ -43,11 +43,6 @@ impl Fallback {
     /// Writes an alert to the output if it is not acked within `after`. For alerts of earlier runs, this time starts `now`.
     pub fn new(after: Duration, output: Outputs, now: Instant) -> Self {
         Self { after, output, deadline: Deadline::new(after, now), next_at: now, sent: 0, is_active: false }
-    }
-
-    /// Returns a handle that reopens the output file, for log rotation.
-    pub fn reopener(&self) -> Reopener {
-        self.output.reopener()
     }
 
     /// Sends overdue alerts to the output, if it has written all previous ones.

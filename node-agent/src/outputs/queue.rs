@@ -1,0 +1,123 @@
+//! The queue of one output, with a lane for each class of priorities, as in the spool.
+//!
+//! Alerts leave in their order while the output keeps up, and by priority when it does not. Overflow policy: a full lane
+//! rejects new alerts, so a flood displaces no alert of a higher class.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tiercel_detection::Alert;
+use tiercel_proto::Lane;
+use tokio::sync::Notify;
+
+/// Alerts in one lane: about 8 MB, which the outputs share. A busy node has as many in two minutes.
+pub(super) const LANE_ALERTS_MAX: usize = 8_192;
+
+/// After this time in the queue, an alert overtakes those in lower lanes.
+const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
+
+/// An alert in the queue.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) alert: Arc<Alert>,
+    pub(super) lane: Lane,
+    number: u64,
+    at: Instant,
+}
+
+/// A queue with one reader.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The most urgent first.
+    lanes: [VecDeque<Queued>; Lane::ALL.len()],
+    pushed: u64,
+    is_closed: bool,
+}
+
+impl Queue {
+    /// Adds an alert. Returns false if the lane is full.
+    pub(super) fn push(&self, alert: &Arc<Alert>, lane: Lane) -> bool {
+        let mut state = self.lock();
+        if state.lane(lane).len() >= LANE_ALERTS_MAX {
+            return false;
+        }
+        state.pushed += 1;
+        let queued = Queued { alert: Arc::clone(alert), lane, number: state.pushed, at: Instant::now() };
+        state.lane(lane).push_back(queued);
+        self.changed.notify_one();
+        true
+    }
+
+    /// Waits for the next alert. Returns `None` when the queue is closed and empty.
+    pub(super) async fn pop(&self) -> Option<Queued> {
+        loop {
+            let is_closed = self.is_closed();
+            let next = self.lock().pop(Instant::now());
+            if next.is_some() || is_closed {
+                return next;
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    pub(super) fn is_full(&self, lane: Lane) -> bool {
+        self.lock().lane(lane).len() >= LANE_ALERTS_MAX
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lock().lanes.iter().map(VecDeque::len).sum()
+    }
+
+    pub(super) fn close(&self) {
+        self.lock().is_closed = true;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().is_closed
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn lane(&mut self, lane: Lane) -> &mut VecDeque<Queued> {
+        &mut self.lanes[lane.number() as usize]
+    }
+
+    fn pop(&mut self, now: Instant) -> Option<Queued> {
+        let heads = || self.lanes.iter().filter_map(VecDeque::front);
+        let overdue = heads().find(|head| now >= head.at + OVERTAKE_AFTER);
+        let lane = overdue.or_else(|| heads().min_by_key(|head| head.number))?.lane;
+        self.lane(lane).pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::alert;
+    use super::*;
+
+    #[test]
+    fn alerts_keep_their_order_unless_the_output_is_behind() {
+        let order = |delay: Option<Duration>| {
+            let (queue, start) = (Queue::default(), Instant::now());
+            for lane in [Lane::Rest, Lane::Important, Lane::Critical, Lane::Rest, Lane::Critical] {
+                assert!(queue.push(&Arc::new(alert("line")), lane));
+            }
+            let now = delay.map_or(start, |delay| Instant::now() + delay);
+            std::iter::from_fn(|| Some(queue.lock().pop(now)?.number)).collect::<Vec<_>>()
+        };
+        assert_eq!(order(None), [1, 2, 3, 4, 5]);
+        assert_eq!(order(Some(OVERTAKE_AFTER)), [3, 5, 2, 1, 4]);
+    }
+}

@@ -1,0 +1,124 @@
+//! Users and files are those of the host and of each container, wherever the agent runs.
+
+use super::rules::rule;
+use super::*;
+
+/// So that the first events wait for names on a busy machine too.
+const PATIENT: &str = "containers: {metadata_timeout: 10s}";
+
+/// Returns a directory with rules that print names.
+fn with_rules() -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("rules.d")).unwrap();
+    let rules = [
+        rule("Names", "evt.type = execve and proc.args = names", "<%user.name %group.name %user.homedir>"),
+        rule("Argument", "evt.type in (setuid, setresuid)", "<%evt.arg.uid %evt.arg.euid >"),
+    ];
+    fs::write(folder.path().join("rules.d/names.yaml"), rules.concat()).unwrap();
+    folder
+}
+
+#[track_caller]
+fn check_names(agent: &Agent, rule: &str, number: usize, expected: &str) {
+    let alert = agent.nth_alert(rule, number);
+    assert!(alert["output"].as_str().unwrap().contains(expected), "{:?}: no {expected} in {alert}", agent.place);
+}
+
+#[test]
+fn users_of_the_name_service_are_named_in_their_first_event() {
+    const DIRECTORY_SERVICE: &str = r"
+        printf 'passwd: files extrausers\ngroup: files extrausers\n' >nsswitch.conf
+        mkdir users
+        echo alice.ldap:x:61234:61234::/home/alice:/bin/sh >users/passwd
+        echo bob_example_org:x:3000000001:600::/b:/bin/sh >>users/passwd
+        echo 'domain users:x:61235:' >users/group
+        mount --bind nsswitch.conf /etc/nsswitch.conf
+        mount --bind users /var/lib/extrausers
+        MORE_MOUNTS='/usr /bin /lib /lib64 /var/lib/extrausers'";
+    if !Path::new("/var/lib/extrausers").exists() {
+        return eprintln!("SKIPPED: needs libnss-extrausers");
+    }
+    for place in places() {
+        let mut shell = Shell::start();
+        let agent = Agent::launch(place, with_rules(), shell.process.id(), PATIENT, DIRECTORY_SERVICE);
+        let mut run_as = |uid: u32, gid: u32| {
+            shell.run(&format!("setpriv --reuid {uid} --regid {gid} --clear-groups /bin/true names"))
+        };
+        run_as(61_234, 61_235);
+        check_names(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
+        check_names(&agent, "Argument", 1, " alice.ldap >");
+        run_as(3_000_000_001, 0);
+        check_names(&agent, "Names", 2, "<bob_example_org root /b>");
+        run_as(61_236, 0);
+        check_names(&agent, "Names", 3, "<<NA> root");
+        if place == Place::Host {
+            // A directory service that hangs.
+            fs::remove_file(agent.path("users/passwd")).unwrap();
+            nix::unistd::mkfifo(&agent.path("users/passwd"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+            run_as(61_237, 0);
+            run_as(61_234, 0);
+            check_names(&agent, "Names", 4, "<alice.ldap root");
+            check_names(&agent, "Names", 5, "<<NA> root");
+            assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"), 1);
+        }
+    }
+}
+
+#[test]
+fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
+    if !can_capture() {
+        return;
+    }
+    let mut shell = Shell::start();
+    let shadow = "touch shadow; ln shadow link; mount --bind shadow /etc/shadow";
+    let agent = Agent::launch(Place::Pod, with_rules(), shell.process.id(), "", shadow);
+    shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
+    check_names(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
+    shell.run(&format!("cat {}", agent.path("link").display()));
+    check_names(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
+    check_names(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
+    assert!(agent.alerts().iter().all(|alert| alert["output_fields"]["proc.pid"] != agent.pid().as_raw()));
+    shell.run(&format!("true </proc/{}/mem", agent.pid()));
+    check_names(&agent, "Tiercel internal: agent process accessed", 1, "user root");
+}
+
+/// Starts a container with a shell that reads commands from the named pipe `commands`, open as descriptor 3.
+const START_CONTAINER: &str = r#"
+    mkdir -p rootfs/bin rootfs/etc
+    cp "$(command -v busybox)" rootfs/bin
+    for name in sh su sed true sleep; do ln -s busybox rootfs/bin/$name; done
+    echo root:x:0:0::/:/bin/sh >rootfs/etc/passwd
+    echo root:x:0: >rootfs/etc/group
+    id=$(pwd | sha256sum | cut -c-64)
+    runc spec
+    jq ".process.terminal = false | .root.readonly = false | .linux.cgroupsPath = \"/docker/$id\"
+        | .process.capabilities[] += [\"CAP_SETUID\", \"CAP_SETGID\"]" config.json >changed
+    mv changed config.json
+    mkfifo commands
+    runc --root "$PWD/runc" run "$id" <commands >&2 &
+    exec 3>commands"#;
+
+#[test]
+fn accounts_that_a_container_adds_or_renames_are_named() {
+    if ["runc", "busybox", "jq"].iter().any(|program| Command::new(program).arg("--help").output().is_err()) {
+        return eprintln!("SKIPPED: needs runc, busybox and jq");
+    }
+    for place in places() {
+        let mut shell = Shell::start();
+        let agent = Agent::launch(place, with_rules(), shell.process.id(), "containers: {metadata_timeout: 0s}", "");
+        shell.run(&format!("cd {}{START_CONTAINER}", agent.path("").display()));
+        let steps = [
+            (":", "root", "<root root />"),
+            ("echo newbie:x:4712:4712::/:/bin/sh >>/etc/passwd", "newbie", "<newbie <NA> />"),
+            ("echo crew:x:4712: >>/etc/group", "newbie", "<newbie crew />"),
+            ("echo app:x:1:0::/bin:/bin/sh >>/etc/passwd", "app", "<app root /bin>"),
+            ("sed -i s/newbie/senior/ /etc/passwd; sleep 1.1", "senior", "<senior crew />"),
+        ];
+        for (number, (change, user, expected)) in (1..).zip(steps) {
+            shell.run(&format!("echo \"{change}; su {user} -c '/bin/true names'\" >&3"));
+            check_names(&agent, "Names", number, expected);
+        }
+        assert!(agent.alerts_of("Argument").iter().any(|alert| alert["output_fields"]["evt.arg.uid"] == "app"));
+        shell.run("exec 3>&-; wait");
+    }
+}
