@@ -46,7 +46,7 @@ services:
     cgroup: host
     cap_drop: [ALL]
     # Add BPF and PERFMON if your Docker knows them: the agent then drops SYS_ADMIN after its start.
-    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN]
+    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
       HOST_ROOT: /host

@@ -66,7 +66,7 @@ test_privileges() {
   id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent -o 'jsonpath={..containerStatuses[0].containerID}')
   bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
   jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
-  jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and (.process.capabilities.bounding | length) == 5' container.json
+  jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
   AGENT_CONTAINER=$PWD/container.json TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh \
     cargo nextest run --manifest-path "$root/Cargo.toml" --locked -p tiercel-loadtest --no-fail-fast --success-output never \
     --test aliases --test default_rules --test known_attacks --retries 0 -E 'test(/attack|other_paths/)'

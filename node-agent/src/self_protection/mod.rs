@@ -4,11 +4,14 @@ pub mod actor;
 mod file_watch;
 mod incident;
 mod incident_log;
+mod limits;
 mod monitor;
 mod offending_process;
 pub mod privileges;
 mod repair;
+mod rule_writers;
 mod run_marker;
 
 pub use file_watch::FileWatch;
 pub use monitor::{Monitor, MonitorOptions};
+pub use rule_writers::RuleWriters;
