@@ -227,7 +227,7 @@ impl Sql {
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
             Some(Modifier::OneOf | Modifier::AllOf) => false,
         };
-        let text = |literal: &Literal| String::from_utf8(literal.bytes.clone()).ok();
+        let text = |literal: &Literal| String::from_utf8(literal.bytes.to_vec()).ok();
         let literals: Option<Vec<String>> = right.literals().iter().map(text).collect();
         let literals = literals.filter(|texts| is_one_comparison && !texts.is_empty());
         let bound = literals.and_then(|literals| match field.value_type() {
