@@ -34,6 +34,10 @@ falcosidekick: {enabled: true, replicaCount: 1, webui: {user: 'admin:admin'}, co
 falcoctl: {artifact: {install: {enabled: false}}}
 ",
         expect![[r#"
+            customRules:
+              own.yaml: "- list: tokens2345678901234567890"
+            networkPolicy:
+              enabled: false
             agent:
               resources:
                 limits:
@@ -47,8 +51,10 @@ falcoctl: {artifact: {install: {enabled: false}}}
                 outputs:
                   stdout:
                     format: json
-            customRules:
-              own.yaml: "- list: tokens2345678901234567890"
+                    enabled: false
+                  grpc:
+                    enabled: true
+                    listen: "0.0.0.0:5060"
             aggregator:
               config:
                 route:
@@ -63,8 +69,8 @@ falcoctl: {artifact: {install: {enabled: false}}}
               /secrets/slack-webhookurl: value of slack.webhookurl
             Not imported:
               falco.rules_files: the built-in rules are loaded first, then `customRules`
-              falcosidekick.webui.user: the user `admin` sets a password with a one-time link
               falcoctl: the rules are part of the agent; add others to `customRules`
+              falcosidekick.webui.user: it contains a password; pass it to `helm install` with `--set`
               driver.loader: the agent has its own BPF programs
               falco.jsonOutput: unknown value
         "#]],
