@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-readonly programs=${PROGRAMS:-target/release} out=target/packages
+readonly programs=${TIERCEL_BIN_DIR:-target/release} out=target/packages
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 architecture=$(dpkg --print-architecture)
 readonly version architecture

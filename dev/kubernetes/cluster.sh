@@ -127,7 +127,7 @@ start_control_plane() {
 
 # The kubelet and the pods write to these directories and kernel settings. Those of this machine must not change.
 readonly isolate='
-  for directory in /var/lib /var/log /run/netns; do mount -t tmpfs tmpfs $directory; done
+  for directory in /var/lib /var/log /run/netns /run/falco; do mount --mkdir -t tmpfs tmpfs $directory; done
   for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_max{keys,bytes}; do
     cp /proc/sys/$setting /var/lib/ && mount --bind /var/lib/${setting##*/} /proc/sys/$setting
   done
@@ -179,6 +179,7 @@ stop() {
     for container in $containers; do ctr -n k8s.io tasks delete --force "$container" >/dev/null 2>&1 || true; done
     for file in "$here"/*.pid; do kill -KILL "$(cat "$file")" 2>/dev/null || true; done
     rm -rf "$here" "$CONTAINERD_ADDRESS"{,.ttrpc}
+    find /sys/fs/cgroup/{,*/}kubepods -depth -type d -delete 2>/dev/null || true
   }
   ip netns delete "$network" 2>/dev/null || true
 }

@@ -69,7 +69,7 @@ test_privileges() {
   jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
   AGENT_CONTAINER=$PWD/container.json TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh \
     cargo nextest run --manifest-path "$root/Cargo.toml" --locked -p tiercel-loadtest --no-fail-fast --success-output never \
-    --test aliases --test default_rules --test known_attacks --retries 0 -E 'test(/attack|other_paths/)'
+    --test aliases --test default_rules --test known_attacks --retries 0 -E 'test(/are_reported|every_attack/)'
 }
 
 # request SERVICE PORT PATH [OPTION...]: from the node to the first pod of a service of the release falco
@@ -97,7 +97,8 @@ test_values_of_falco() {
   log_in '' login_failed
   head -c 5 /dev/zero >empty-message
   request falco-grpc 5060 $method "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
-  curl --silent --http2-prior-knowledge --unix-socket /run/falco/falco.sock "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
+  curl --silent --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
+    "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
 }
 
 uninstall() {

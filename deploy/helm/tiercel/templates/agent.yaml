@@ -183,7 +183,7 @@ spec:
         - {name: rules, configMap: {name: {{ $name }}-rules}}
         {{- end }}
         {{- if $grpc.tls }}
-        - {name: grpc, secret: {secretName: {{ default (printf "%s-grpc" $name) .Values.certs.existingSecret }}}}
+        - {name: grpc, secret: {secretName: {{ default (printf "%s-grpc" $name) .Values.certs.existingSecret }}, defaultMode: 0400}}
         {{- end }}
         {{- if $grpc.enabled }}
         - {name: socket, hostPath: {path: /run/falco, type: DirectoryOrCreate}}
