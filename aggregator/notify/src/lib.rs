@@ -32,6 +32,7 @@
 //! ```
 
 mod examples;
+mod filter;
 #[cfg(test)]
 mod http_tests;
 mod message;
@@ -48,6 +49,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use ring::hmac;
 
+pub use filter::{check_label, read_matchers};
 pub use message::AlertTemplate;
 pub use message::document::{fingerprint_text, parse_archived, rfc3339};
 pub use message::escape_html;

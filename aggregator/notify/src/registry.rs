@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
@@ -11,6 +12,7 @@ use tiercel_config::{Document, Located, Section};
 use tiercel_detection::label;
 use tiercel_http_client::OptionError;
 
+use crate::filter::{FilteredArchive, read_matchers};
 use crate::message::output_fields;
 use crate::options::{BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, properties};
 use crate::{Receivers, presets, receivers};
@@ -39,6 +41,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         #[cfg(feature = "smtp")]
         &Coded::<receivers::smtp::SmtpConfig>(PhantomData),
         &Coded::<receivers::aws::SnsConfig>(PhantomData),
+        &Coded::<receivers::splunk::SplunkConfig>(PhantomData),
         &Coded::<receivers::aws::SqsConfig>(PhantomData),
         &Coded::<receivers::statsd::StatsdConfig>(PhantomData),
         &Coded::<receivers::stdout::StdoutConfig>(PhantomData),
@@ -64,9 +67,12 @@ struct CommonOptions {
     /// Whether messages contain links with which everybody who sees them can acknowledge or silence the finding. Default:
     /// true, if `external_url` is set.
     action_links: Option<bool>,
+    /// An archive gets only the alerts that match all of these, such as `priority <= warning`. Default: all alerts.
+    #[schemars(with = "Option<Vec<String>>")]
+    matchers: Option<Vec<Located<String>>>,
 }
 
-const COMMON_KEYS: [&str; 4] = ["name", "delivery", "mode", "action_links"];
+const COMMON_KEYS: [&str; 5] = ["name", "delivery", "mode", "action_links", "matchers"];
 
 /// A kind whose options are a type.
 struct Coded<C>(PhantomData<fn() -> C>);
@@ -77,7 +83,9 @@ pub fn build(document: &mut Document, entries: &[Section], external_url: Option<
     let mut receivers = Receivers::default();
     let mut names = Vec::new();
     for entry in entries {
-        let Some(CommonOptions { name, delivery, mode, action_links }) = document.read(entry) else { continue };
+        let Some(CommonOptions { name, delivery, mode, action_links, matchers }) = document.read(entry) else {
+            continue;
+        };
         if name.value.is_empty() {
             document.error(&name, "expected a name");
         } else if names.contains(&name.value) {
@@ -89,12 +97,18 @@ pub fn build(document: &mut Document, entries: &[Section], external_url: Option<
         }
         match built.map(|(_, receiver)| receiver) {
             Some(BuiltReceiver::Notifier(notifier)) => {
+                if let Some(matcher) = matchers.iter().flatten().next() {
+                    document.error(matcher, "only archives have `matchers`; move them to a route with this receiver");
+                }
                 let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
                 receivers.insert_with(name.value.clone(), notifier, delivery, action_links.unwrap_or(true));
             }
-            Some(BuiltReceiver::Archive(archive)) => {
+            Some(BuiltReceiver::Archive(mut archive)) => {
                 if let Some(delivery) = delivery {
                     document.error(&delivery, "an archive gets every alert at least once; remove `delivery`");
+                }
+                if let Some(matchers) = matchers {
+                    archive = Arc::new(FilteredArchive { archive, matchers: read_matchers(&matchers, document) });
                 }
                 receivers.insert_archive(name.value.clone(), archive);
             }

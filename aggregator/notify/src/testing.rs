@@ -13,6 +13,7 @@ use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use serde_json::Value;
 use tempfile::TempDir;
 use tiercel_config::{Document, Section};
+use tiercel_http_client::{HttpOptions, RequestError, read_text};
 
 use crate::options::Kind;
 use crate::presets::{self, Preset};
@@ -67,6 +68,12 @@ where
     url
 }
 
+/// Returns the response to a GET request.
+pub(crate) async fn get(url: String) -> Result<String, RequestError> {
+    let client = HttpOptions { url: Some(url.clone()), ..HttpOptions::default() }.client(&[]).unwrap();
+    read_text(client.send(client.get(url.parse().unwrap())).await?).await
+}
+
 /// Returns a port that no other program uses.
 pub(crate) fn free_port() -> u16 {
     TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
@@ -108,12 +115,16 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
 
 /// Builds an archive from its options.
 pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
-    let text = format!("- {{name: test, mode: archive, {kind}: {{{options}}}}}");
+    receivers(&format!("mode: archive, {kind}: {{{options}}}")).archive("test").unwrap().clone()
+}
+
+/// Builds a receiver with the name `test` from the other keys of its entry.
+pub(crate) fn receivers(entry: &str) -> Receivers {
+    let text = format!("- {{name: test, {entry}}}");
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
     let (receivers, _) = registry::build(&mut document, &entries, None);
-    let receivers = document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}"));
-    receivers.archives().next().unwrap().1.clone()
+    document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}"))
 }
 
 /// Builds an archive from its options in JSON.

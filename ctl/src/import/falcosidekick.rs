@@ -122,7 +122,7 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
             converter.leave_out(name, hint);
         }
         let is_archive = !rules["archive"].is_null();
-        let matchers = minimum_priority(&output, is_archive, converter);
+        let matchers = minimum_priority(&output, converter);
         let mut previous = String::new();
         for (index, address) in addresses.iter().enumerate() {
             let mut name = name.replace('.', "-");
@@ -136,13 +136,16 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
                 set(&mut options, "url", url.into());
             }
             previous.clone_from(address);
-            if !is_archive {
+            let mut receiver = json!({"name": name, kind: options});
+            if is_archive {
+                matchers.iter().for_each(|matcher| set(&mut receiver, "matchers", json!([matcher])));
+            } else {
                 let mut route = json!({"receiver": name});
                 matchers.iter().for_each(|matcher| set(&mut route, "matchers", json!([matcher])));
                 set(&mut route, "continue", true.into());
                 routes.push(route);
             }
-            receivers.push(json!({"name": name, kind: options}));
+            receivers.push(receiver);
         }
     }
     set(target, "route", route(routes, &mut receivers));
@@ -174,13 +177,11 @@ fn client_certificate(config: &Section<'_>, output: &Section<'_>, options: &mut 
     }
 }
 
-fn minimum_priority(output: &Section<'_>, is_archive: bool, converter: &mut Converter) -> Option<String> {
+fn minimum_priority(output: &Section<'_>, converter: &mut Converter) -> Option<String> {
     let setting = output.get("minimumpriority")?;
     let priority = setting.text().to_ascii_lowercase();
     if !PRIORITIES.contains(&priority.as_str()) {
         converter.leave_out(&setting.path, "unknown priority, which falcosidekick ignores");
-    } else if is_archive && priority != "debug" {
-        converter.leave_out(&setting.path, "an archive gets all alerts");
     } else if priority != "debug" {
         return Some(format!("priority <= {priority}"));
     }

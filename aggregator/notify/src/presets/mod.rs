@@ -64,7 +64,6 @@ const FILES: &[(&str, &str)] = &presets![
     "quickwit",
     "rocketchat",
     "slack",
-    "splunk",
     "splunk_oncall",
     "sumologic",
     "teams",

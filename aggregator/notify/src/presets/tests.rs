@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use actix_web::{HttpRequest, HttpResponse};
 use serde_json::Value;
-use tiercel_detection::Alert;
+use tiercel_detection::{Alert, Fingerprint};
 use tiercel_triage::{ArchiveAlert, Content, Finding, LinkKey, Notification, NotificationEvent};
 
 use super::*;
@@ -234,6 +234,59 @@ async fn finding_is_one_message_or_incident() {
     "#]].assert_eq(&text);
 }
 
+#[actix_web::test]
+async fn alertmanager_has_one_alert_for_each_open_finding() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, port) = (directory.path().display(), free_port());
+    fs::write(directory.path().join("config"), "{route: {receiver: none}, receivers: [{name: none}]}").unwrap();
+    let options = format!(
+        "--config.file={path}/config --storage.path={path} --web.listen-address=127.0.0.1:{port} --cluster.listen-address="
+    );
+    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else { return };
+    let receivers = testing::receivers(&format!("alertmanager: {{url: 'http://127.0.0.1:{port}'}}"));
+    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
+    let [alert, .., resolved] = events();
+    let mut references = BTreeMap::new();
+    // Two findings with the same rule and host.
+    for (number, event, active) in [(1, &alert, 1), (1, &alert, 1), (2, &alert, 2), (1, &resolved, 1)] {
+        let content = Content::Finding(Finding { fingerprint: Fingerprint(number), ..finding.clone() });
+        let reference = references.remove(&number).flatten();
+        let notification = Notification { event: event.clone(), reference, content, ..examples::finding() };
+        references
+            .insert(number, crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap());
+        let alerts = testing::get(format!("http://127.0.0.1:{port}/api/v2/alerts")).await.unwrap();
+        assert_eq!(alerts.matches(r#""alertname":"Read sensitive file""#).count(), active, "{alerts}");
+    }
+}
+
+#[actix_web::test]
+async fn ntfy_publishes_the_message() {
+    let port = free_port();
+    let address = format!("127.0.0.1:{port}");
+    let Some(_server) = Server::start("ntfy", ["serve", "--listen-http", &address], port) else { return };
+    let preset = all().iter().find(|preset| preset.name == "ntfy").unwrap();
+    let (_secrets, receivers) = from_example(preset, &format!("http://{address}"), &[]);
+    let notification = Notification { link_key: Some(LinkKey([1; 32])), ..examples::finding() };
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
+    let message = testing::get(format!("http://{address}/security/json?poll=1")).await.unwrap();
+    assert!(message.contains("/etc/shadow") && message.contains("Acknowledge"), "{message}");
+}
+
+#[actix_web::test]
+async fn collector_accepts_logs_and_traces() {
+    let (port, grpc_port) = (free_port(), free_port());
+    let options = format!(
+        "start --exporter blackhole --otlp-http-endpoint 127.0.0.1:{port} --otlp-grpc-endpoint 127.0.0.1:{grpc_port}"
+    );
+    let Some(_server) = Server::start("rotel-agent", options.split(' '), port) else { return };
+    for kind in ["otlp_logs", "otlp_traces"] {
+        testing::store(&*archive(kind, &format!("url: 'http://127.0.0.1:{port}'")), [1, 2]).await.unwrap();
+    }
+    // The collector checks what it receives.
+    let other = archive("victorialogs", &format!("url: 'http://127.0.0.1:{port}/v1/logs'"));
+    other.store(&[1, 2].map(examples::archived)).await.unwrap_err();
+}
+
 /// The server of Debian does not know all types of the documented table, which the tests of the history use.
 #[actix_web::test]
 async fn clickhouse_replaces_repeated_alerts() {
@@ -351,9 +404,9 @@ async fn payloads_agree_with_falcosidekick() {
     let finding = Finding { alert: alert.clone(), duplicates: 0, suppressed_before: 0, ..finding };
     let mut differences = String::new();
     for (name, pointers) in COMPATIBLE {
-        let preset = all().iter().find(|preset| preset.name == name).unwrap();
+        let kind = crate::registry::kinds().find(|kind| kind.name() == name).unwrap();
         let (url, seen) = serve();
-        let (_secrets, receivers) = from_example(preset, &url, &[]);
+        let (_secrets, receivers) = from_example(kind, &url, &[]);
         if let Some(notifier) = receivers.get("test") {
             crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone()))).await.unwrap();
         } else {

@@ -21,6 +21,7 @@ pub(crate) mod rabbitmq;
 pub(crate) mod redis;
 #[cfg(feature = "smtp")]
 pub(crate) mod smtp;
+pub(crate) mod splunk;
 pub(crate) mod statsd;
 pub(crate) mod stdout;
 pub(crate) mod syslog;

@@ -1,22 +1,21 @@
-//! Against a server that checks requests as the API describes them.
+//! Against OpenSearch, and for errors against a server that checks requests as the API describes them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use actix_web::{HttpRequest, HttpResponse};
 use serde_json::{Value, json};
-use tiercel_detection::Alert;
 use tiercel_detection::event::Timestamp;
+use tiercel_detection::{Alert, FieldValue};
 use tiercel_triage::ArchiveAlert;
 
-use crate::testing::{archive, free_port};
+use crate::testing::{Server, archive, free_port};
 use crate::{DeliveryError, examples, testing};
 
 /// What the server has, and how it responds.
 #[derive(Debug, Default)]
 struct Content {
     authorization: Option<String>,
-    is_opensearch: bool,
     templates: BTreeMap<String, Value>,
     /// By index and ID.
     documents: BTreeMap<(String, String), Value>,
@@ -42,7 +41,7 @@ impl Content {
             ("POST", ["_index_template", name]) if content_type == "application/json" => {
                 let template: Value = serde_json::from_str(body).unwrap();
                 let object_type = &template["template"]["mappings"]["properties"]["output_fields"]["type"];
-                if object_type != if self.is_opensearch { "flat_object" } else { "flattened" } {
+                if object_type != "flattened" {
                     let reason = format!("No handler for type [{object_type}] declared on field [output_fields]");
                     return error(400, "mapper_parsing_exception", &reason);
                 }
@@ -166,15 +165,6 @@ async fn errors_that_an_operator_can_correct_reject_no_alert() {
 }
 
 #[actix_web::test]
-async fn opensearch_gets_its_own_template() {
-    let (url, content) = start(Content { is_opensearch: true, ..Content::default() });
-    archive("elasticsearch", &format!("{url}, index: security")).store(&[examples::archived(1)]).await.unwrap();
-    let content = content.lock().unwrap();
-    assert_eq!(content.templates["tiercel-security"]["index_patterns"], json!(["security"]));
-    assert_eq!(content.documents.len(), 1);
-}
-
-#[actix_web::test]
 async fn alerts_wait_for_the_server_and_for_valid_credentials() {
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("key");
@@ -195,4 +185,31 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
     std::fs::write(&key_file, "new\n").unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(content.lock().unwrap().documents.len(), 1);
+}
+
+#[actix_web::test]
+async fn opensearch_stores_each_alert_once() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
+    let arguments = [directory.path().display().to_string(), port.to_string()];
+    let Some(_server) = Server::start("opensearch", arguments, port) else { return };
+    let url = format!("http://127.0.0.1:{port}");
+    // Names that are a prefix of another one, values of different types, and one that is too long for a term of Lucene.
+    let values = [FieldValue::Unsigned(1), FieldValue::Missing, FieldValue::Text("x".repeat(40_000).into())];
+    let alerts = (1..).zip(values).map(|(sequence, value)| {
+        let example = examples::archived(sequence);
+        let fields =
+            vec![("container.image".into(), value), ("container.image.tag".into(), FieldValue::Text("v1".into()))];
+        ArchiveAlert { alert: Arc::new(Alert { fields, ..Alert::clone(&example.alert) }), ..example }
+    });
+    let alerts: Vec<_> = alerts.collect();
+    testing::get(format!("{url}/_cluster/health?wait_for_status=yellow")).await.unwrap();
+    for (option, name) in [("index", "security"), ("data_stream", "alerts")] {
+        let archive = archive("elasticsearch", &format!("url: {url}, timeout: 60s, {option}: {name}"));
+        for _ in 0..2 {
+            assert_eq!(archive.store(&alerts).await.unwrap(), []);
+        }
+        testing::get(format!("{url}/{name}/_refresh")).await.unwrap();
+        let found = testing::get(format!("{url}/{name}/_count?q=output_fields.container.image.tag:v1")).await.unwrap();
+        assert!(found.starts_with(r#"{"count":3,"#), "{name}: {found}");
+    }
 }

@@ -10,7 +10,8 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync replicas confirm them. Azure
+/// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync replicas confirm them. If
+/// the user may read the topic and is its only producer, alerts are not produced again after a failure. Azure
 /// Event Hubs: port 9093 of the namespace, `tls: true`, username `$ConnectionString` and the connection string as password.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,14 +1,14 @@
 //! Produces batches for all partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use rskafka::BackoffConfig;
 use rskafka::chrono::DateTime;
 use rskafka::client::error::{Error, ProtocolError};
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
+use rskafka::client::partition::{Compression, OffsetAt, PartitionClient, UnknownTopicHandling};
 use rskafka::client::{ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
 
@@ -19,6 +19,10 @@ use crate::receivers::broker::{Broker, Brokers, Message};
 /// Below the default of `message.max.bytes`, which limits the records of one request to a partition.
 const BATCH_BYTES_MAX: usize = 900_000;
 
+/// Limits of a request for stored records: the defaults of consumers.
+const FETCH_BYTES_MAX: i32 = 1 << 20;
+const FETCH_WAIT_MS: i32 = 500;
+
 /// Produces to one topic.
 pub(super) struct Kafka {
     pub(super) brokers: Brokers,
@@ -27,15 +31,21 @@ pub(super) struct Kafka {
     pub(super) sasl_mechanism: SaslMechanism,
 }
 
+/// Connections to all partitions of the topic.
+pub(super) struct Producer {
+    partitions: Vec<PartitionClient>,
+    /// The first alert of the previous batch.
+    previous: Option<String>,
+}
+
 impl Broker for Kafka {
-    /// All partitions of the topic.
-    type Connection = Vec<PartitionClient>;
+    type Connection = Producer;
 
     fn brokers(&self) -> &Brokers {
         &self.brokers
     }
 
-    async fn connect(&self) -> anyhow::Result<Vec<PartitionClient>> {
+    async fn connect(&self) -> anyhow::Result<Producer> {
         let addresses = self.brokers.addresses.iter().map(ToString::to_string).collect();
         // Without retries of its own, the client reports the cause at once. Pending alerts are retried anyway.
         let backoff = BackoffConfig { deadline: Some(Duration::ZERO), ..BackoffConfig::default() };
@@ -58,19 +68,27 @@ impl Broker for Kafka {
         let partitions = topic.partitions.into_iter();
         let partitions =
             partitions.map(|partition| client.partition_client(&*self.topic, partition, UnknownTopicHandling::Error));
-        Ok(try_join_all(partitions).await?)
+        Ok(Producer { partitions: try_join_all(partitions).await?, previous: None })
     }
 
     async fn publish(
         &self,
-        partitions: &mut Vec<PartitionClient>,
+        Producer { partitions, previous }: &mut Producer,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
+        // A batch is repeated by a new leader, after an error, which closes the connections, or if its cursor was not committed.
+        let first = messages.first().map(|message| message.alert_id.clone());
+        let may_be_repeated = previous.is_none() || *previous == first;
+        *previous = first;
         let mut batches: Vec<Vec<Message>> = partitions.iter().map(|_| Vec::new()).collect();
         for message in messages {
             // As librdkafka does by default.
             let partition = crc32fast::hash(message.subject.as_bytes()) as usize % batches.len();
             batches[partition].push(message);
+        }
+        if may_be_repeated {
+            join_all(partitions.iter().zip(&mut batches).map(|(partition, batch)| remove_stored(partition, batch)))
+                .await;
         }
         let batches = partitions.iter().zip(&batches).map(|(partition, batch)| self.produce(partition, batch));
         Ok(try_join_all(batches).await?.concat())
@@ -100,6 +118,28 @@ impl Kafka {
         }
         Ok(rejected)
     }
+}
+
+/// Removes the messages that are at the end of the partition already. The idempotent producer of Kafka cannot do this,
+/// because the next leader is another producer.
+async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
+    match last_values(partition, messages.len()).await {
+        Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
+        // The user may not read the topic, or another producer uses an unknown compression. A duplicate is better than a loss.
+        Err(error) => tracing::debug!(%error, "failed to read the end of a partition"),
+    }
+}
+
+async fn last_values(partition: &PartitionClient, count: usize) -> Result<HashSet<Vec<u8>>, Error> {
+    let end = partition.get_offset(OffsetAt::Latest).await?;
+    let mut offset = end.saturating_sub_unsigned(count as u64).max(partition.get_offset(OffsetAt::Earliest).await?);
+    let mut values = HashSet::new();
+    while offset < end {
+        let (records, _) = partition.fetch_records(offset, 1..FETCH_BYTES_MAX, FETCH_WAIT_MS).await?;
+        offset = records.last().map_or(end, |last| last.offset + 1);
+        values.extend(records.into_iter().filter_map(|it| it.record.value));
+    }
+    Ok(values)
 }
 
 fn record(message: &Message) -> Record {

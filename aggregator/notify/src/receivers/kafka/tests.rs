@@ -44,11 +44,12 @@ async fn stored(client: &Client) -> BTreeMap<(String, i32), usize> {
 }
 
 #[tokio::test]
-async fn repeated_alerts_have_the_same_key_and_partition() {
+async fn repeated_alerts_are_produced_once() {
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let Some(server) = start(port, &address, &[]) else { return };
-    let archive = archive("kafka", &format!("brokers: ['{address}'], compression: gzip"));
+    let [archive, of_next_leader] =
+        [(); 2].map(|()| archive("kafka", &format!("brokers: ['{address}'], compression: gzip")));
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("topic `falco` does not exist"), "{error}");
 
@@ -57,9 +58,11 @@ async fn repeated_alerts_have_the_same_key_and_partition() {
     for _ in 0..2 {
         store(&*archive, 1..=3_000).await.unwrap();
     }
+    store(&*archive, 3_001..=3_010).await.unwrap();
+    store(&*of_next_leader, 3_001..=3_050).await.unwrap();
     let found = stored(&client).await;
-    assert_eq!(found.len(), 3_000);
-    assert!(found.values().all(|count| *count == 2));
+    assert_eq!(found.len(), 3_050);
+    assert!(found.values().all(|count| *count == 1));
 
     drop(server);
     store(&*archive, [1]).await.unwrap_err();

@@ -1,0 +1,87 @@
+//! Archives that get only some alerts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tiercel_config::{Document, Located};
+use tiercel_detection::{Matcher, label};
+use tiercel_triage::ArchiveAlert;
+
+use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
+
+/// Parses the matchers of a configuration, and reports errors and unknown labels to `document`.
+pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
+    let mut matchers = Vec::new();
+    for text in texts {
+        match Matcher::parse(&text.value) {
+            Ok(matcher) => {
+                check_label(text, matcher.parts().0, document);
+                matchers.push(matcher);
+            }
+            Err(error) => document.error(text, error.to_string()),
+        }
+    }
+    matchers
+}
+
+/// Warns of a label that no alert has.
+pub fn check_label(at: &Located<String>, name: &str, document: &mut Document) {
+    if let Some(hint) = label::hint(name) {
+        document.warn(at, format!("unknown label `{name}`"), hint);
+    }
+}
+
+/// An archive for the alerts that match all matchers.
+#[derive(Debug)]
+pub(crate) struct FilteredArchive {
+    pub(crate) archive: Arc<dyn Archive>,
+    pub(crate) matchers: Vec<Matcher>,
+}
+
+impl Receiver for FilteredArchive {
+    fn target(&self) -> String {
+        self.archive.target()
+    }
+
+    fn timeout(&self) -> Duration {
+        self.archive.timeout()
+    }
+}
+
+impl Archive for FilteredArchive {
+    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+        Box::pin(async {
+            let is_selected = |it: &&ArchiveAlert| self.matchers.iter().all(|matcher| matcher.matches(&it.alert));
+            let selected: Vec<_> = alerts.iter().filter(is_selected).cloned().collect();
+            if selected.is_empty() { Ok(Vec::new()) } else { self.archive.store(&selected).await }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_detection::{Alert, Priority};
+
+    use super::*;
+    use crate::{examples, testing};
+
+    #[tokio::test]
+    async fn archive_gets_only_matching_alerts() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().display();
+        let entry = format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
+        let archive = testing::receivers(&entry).archive("test").unwrap().clone();
+        let alerts = [(1, Priority::Warning, "web-1"), (2, Priority::Error, "web-1"), (3, Priority::Alert, "db-1")];
+        let alerts = alerts.map(|(sequence, priority, hostname)| {
+            let example = examples::archived(sequence);
+            let alert = Alert { priority, hostname: hostname.into(), ..Alert::clone(&example.alert) };
+            ArchiveAlert { alert: alert.into(), ..example }
+        });
+        archive.store(&alerts[..1]).await.unwrap();
+        archive.store(&alerts).await.unwrap();
+        let stored = std::fs::read_to_string(&file).unwrap();
+        let stored: Vec<_> = stored.lines().map(|line| crate::parse_archived(line).unwrap().alert_id).collect();
+        assert_eq!(stored, [alerts[1].alert_id]);
+    }
+}
