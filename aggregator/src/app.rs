@@ -25,13 +25,13 @@ use crate::config::{ApiToken, Config};
 use crate::config_sync;
 use crate::dispatch::archives::{self, Archives};
 use crate::dispatch::{self, Dispatch};
-use crate::history::{self, Backend, ClickHouse, History};
 use crate::http_input::{self, CustomData, HttpInput};
 use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
 use crate::listeners::{Listener, Listeners};
 use crate::metrics::Metrics;
 use crate::shared_config::CurrentConfig;
 use crate::watchdog;
+use tiercel_history::{Backend, ClickHouse, History};
 use tiercel_raft::{Cluster, ClusterConfig, JoinToken, LogOwner, Member, NodeId, SnapshotTriggers};
 
 /// Node ID of a single node without `node.id`.
@@ -213,7 +213,7 @@ fn keep_history(config: &Config, owner: Option<LogOwner>) -> anyhow::Result<()> 
     if owner.is_none() {
         return continue_history(config);
     }
-    let path = config.data_dir.join(history::FILE_NAME);
+    let path = config.data_dir.join(tiercel_history::FILE_NAME);
     if std::fs::metadata(&path).map_or(true, |metadata| metadata.len() == 0) {
         warn!(path = %path.display(), "alert history is missing: earlier alerts cannot be searched on this node");
     }

@@ -9,7 +9,6 @@ pub mod cluster_view;
 pub mod config;
 pub mod config_sync;
 pub mod dispatch;
-pub mod history;
 pub mod http_input;
 pub mod ingest;
 pub(crate) mod internal_alert;

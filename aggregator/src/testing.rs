@@ -10,10 +10,10 @@ use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 
 use crate::api::Operations;
 use crate::cluster_view::{ClusterView, ReplicatedCounters};
-use crate::history::{History, Retention};
 use crate::ingest::StoreAlerts;
 use crate::metrics::Metrics;
 use crate::shared_config::SharedConfig;
+use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_raft::{
     BackupRecord, ClusterStatus, DiskSpace, Health, HealthReport, Member, MemberStatus, Operation, OperationError,

@@ -106,6 +106,7 @@ const RULES: &[Rule] = &[
             "proto/src",
             "node-agent/src",
             "aggregator/src",
+            "aggregator/history/src",
             "aggregator/notify/src",
             "aggregator/raft/src",
             "ctl/src",
@@ -117,7 +118,13 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "only libs/http-client sends HTTP requests to other hosts",
-        places: &["node-agent/src", "aggregator/src", "aggregator/notify/src", "aggregator/raft/src"],
+        places: &[
+            "node-agent/src",
+            "aggregator/src",
+            "aggregator/history/src",
+            "aggregator/notify/src",
+            "aggregator/raft/src",
+        ],
         except: &["node-agent/src/enrich/container/lookup/docker.rs"],
         words: &["reqwest"],
     },
@@ -127,6 +134,7 @@ const RULES: &[Rule] = &[
             "detection/src",
             "proto/src",
             "aggregator/src",
+            "aggregator/history/src",
             "aggregator/notify/src",
             "aggregator/raft/src",
             "aggregator/triage/src",
@@ -141,7 +149,13 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "every queue has a limit, which do_send and unbounded channels ignore",
-        places: &["node-agent/src", "aggregator/src", "aggregator/notify/src", "aggregator/raft/src"],
+        places: &[
+            "node-agent/src",
+            "aggregator/src",
+            "aggregator/history/src",
+            "aggregator/notify/src",
+            "aggregator/raft/src",
+        ],
         except: &[],
         words: &[".do_send(", "unbounded_channel", "mpsc::channel()"],
     },
@@ -196,6 +210,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("aggregator/triage", &["detection", "proto"]),
     ("aggregator/notify", &["config", "detection", "http-client", "proto", "triage"]),
     ("aggregator/raft", &["proto", "triage"]),
+    ("aggregator/history", &["detection", "http-client", "notify", "proto", "raft", "rest", "triage"]),
     (
         "aggregator",
         &[
@@ -203,6 +218,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "cli",
             "config",
             "detection",
+            "history",
             "http-client",
             "http-server",
             "notify",

@@ -11,7 +11,7 @@ use super::auth::{self, Principal};
 use super::endpoint::Text;
 use super::search::{self, STOPPING};
 use super::{Api, ApiError, query};
-use crate::history::{HistoryAlert, Page};
+use tiercel_history::{HistoryAlert, Page};
 use tiercel_notify::{fingerprint_text, rfc3339};
 use tiercel_raft::wall_clock;
 use tiercel_triage::{AlertOutcome, Sender};
@@ -78,7 +78,7 @@ pub(super) async fn find(
 
 fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> String {
     let alerts: Vec<String> = page.alerts.iter().map(|alert| columns_json(alert, columns)).collect();
-    let cursor = |cursor: &Option<crate::history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
+    let cursor = |cursor: &Option<tiercel_history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
     let (next_cursor, head) = (cursor(&page.next_cursor), cursor(&page.head));
     let (alerts, warnings) = (alerts.join(","), json!(warnings));
     format!("{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings}}}")

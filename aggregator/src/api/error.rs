@@ -8,7 +8,7 @@ use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
 use tiercel_proto::error::Chain;
 use tiercel_rest::{ErrorDetails, ErrorResponse};
 
-use crate::history::HistoryError;
+use tiercel_history::HistoryError;
 use tiercel_raft::ProposeError;
 use tiercel_triage::UserActionError;
 

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::alerts::alert_json;
 use super::auth::Sender;
 use super::{Api, ApiError, answer, query, search};
-use crate::history::{FacetQuery, Query};
+use tiercel_history::{FacetQuery, Query};
 
 /// Default number of events per page.
 const LIMIT_DEFAULT: usize = 100;
@@ -127,7 +127,7 @@ pub(super) async fn search(
 }
 
 /// Returns an alert with the ID that its clients expect.
-fn event(alert: &crate::history::HistoryAlert) -> String {
+fn event(alert: &tiercel_history::HistoryAlert) -> String {
     let id = Uuid::new_v5(&Uuid::nil(), alert.alert_id.to_string().as_bytes());
     format!("{{\"uuid\":\"{id}\",{}", &alert_json(alert)[1..])
 }

@@ -14,8 +14,8 @@ use tiercel_rest as rest;
 
 use super::acknowledgements::describe;
 use super::{Api, ApiError, alerts, auth, search};
-use crate::history::{Backend, HistoryError, Query};
 use crate::shared_config::SharedConfig;
+use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_notify::{fingerprint_text, rfc3339};
 use tiercel_triage::{AlertOutcome, Explanation, RouteResult, Sender, SenderKind, State, Target, UnixMillis};
 

@@ -19,7 +19,7 @@ use super::auth::{self, Principal};
 use super::search::{self, add_findings};
 use super::stream_permits::StreamPermit;
 use super::{Api, ApiError, query};
-use crate::history::{HistoryAlert, Query};
+use tiercel_history::{HistoryAlert, Query};
 
 /// Alerts that are read at a time. The next ones are read when the client has received these.
 const PAGE_ALERTS: usize = 1_000;

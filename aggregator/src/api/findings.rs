@@ -20,7 +20,7 @@ use super::silences::{apply_user_action, bounded_text};
 use super::status::Consistency;
 use super::stream::Position;
 use super::{Api, ApiError, processes, query};
-use crate::history::{Filter, HistoryAlert, Query};
+use tiercel_history::{Filter, HistoryAlert, Query};
 use tiercel_notify::{fingerprint_text, rfc3339};
 use tiercel_triage::{
     Author, Classification, Decision, FindingStatus, NewStatus, Silence, TrackedFinding, UnixMillis, UserAction,

@@ -61,10 +61,10 @@ pub use error::ApiError;
 pub use first_user::{add_first_user, configured_login};
 pub use stream_permits::StreamPermits;
 
-use crate::history::{Backend, Filter, History, HistoryAlert, HistoryError};
 use crate::ingest::{Parser, StoreAlerts};
 use crate::metrics::InputStats;
 use crate::shared_config::SharedConfig;
+use tiercel_history::{Backend, Filter, History, HistoryAlert, HistoryError};
 
 /// Dependencies of the API.
 #[derive(Clone)]

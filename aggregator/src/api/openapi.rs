@@ -62,7 +62,7 @@ impl Operation {
         let content = match self.response {
             Some(schema) if self.is_stream => json!({"text/event-stream": {"schema": schema}}),
             Some(schema) => json!({"application/json": {"schema": schema}}),
-            None => json!({"application/octet-stream": {}}),
+            None => json!({"*/*": {}}),
         };
         let mut operation = json!({
             "description": description,

@@ -8,7 +8,7 @@ use tiercel_rest as rest;
 
 use super::auth::Sender;
 use super::{Api, ApiError, alerts, search};
-use crate::history::{Filter, HistoryAlert, ProcessFilter, Query};
+use tiercel_history::{Filter, HistoryAlert, ProcessFilter, Query};
 use tiercel_notify::rfc3339;
 use tiercel_triage::UnixMillis;
 
@@ -166,8 +166,8 @@ mod tests {
     use tiercel_triage::{AlertOutcome, Sender};
 
     use super::*;
-    use crate::history::{Cursor, Position};
     use crate::testing;
+    use tiercel_history::{Cursor, Position};
 
     /// Builds the tree of the first alert. Each line is an alert: its rule, and its processes as PID or `PID.START`.
     #[track_caller]

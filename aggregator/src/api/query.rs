@@ -9,7 +9,7 @@ use tiercel_detection::matcher::Matcher;
 use tiercel_detection::{Priority, label};
 
 use super::ApiError;
-use crate::history::{Filter, Query};
+use tiercel_history::{Filter, Query};
 use tiercel_triage::UnixMillis;
 
 /// Default number of alerts per page.

@@ -151,6 +151,12 @@ fn scope(scope: Scope, endpoints: Vec<Endpoint>) -> impl actix_web::dev::HttpSer
     endpoints
         .into_iter()
         .fold(scope, add)
+        .app_data(web::QueryConfig::default().error_handler(|error, _| invalid_parameter(error)))
+        .app_data(web::PathConfig::default().error_handler(|error, _| invalid_parameter(error)))
         .default_service(web::to(elsewhere))
         .wrap(from_fn(readiness::require_no_quarantine))
+}
+
+fn invalid_parameter(error: impl ToString) -> actix_web::Error {
+    ApiError::InvalidParameter { message: error.to_string(), hint: "see GET /api/v1/openapi.json".to_owned() }.into()
 }

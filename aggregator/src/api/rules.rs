@@ -12,7 +12,7 @@ use tiercel_rest as rest;
 
 use super::search::STOPPING;
 use super::{Api, ApiError};
-use crate::history::History;
+use tiercel_history::History;
 use tiercel_notify::rfc3339;
 use tiercel_triage::{AgentState, RuleSet, UnixMillis};
 

@@ -11,7 +11,7 @@ use tiercel_rest as rest;
 
 use super::auth::Sender;
 use super::{Api, ApiError, query};
-use crate::history::{Backend, FacetQuery, FindingState, FindingStates, HistoryError, Query};
+use tiercel_history::{Backend, FacetQuery, FindingState, FindingStates, HistoryError, Query};
 use tiercel_notify::fingerprint_text;
 use tiercel_raft::wall_clock;
 use tiercel_triage::{Decision, FindingStatus, UnixMillis};

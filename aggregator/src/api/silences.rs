@@ -17,7 +17,7 @@ use super::auth::Sender;
 use super::findings::{self, Order};
 use super::status::Consistency;
 use super::{Api, ApiError, answer, query, search};
-use crate::history::FacetQuery;
+use tiercel_history::FacetQuery;
 use tiercel_notify::rfc3339;
 use tiercel_triage::{FindingStatus, Matchers, Silence, SilenceState, UnixMillis, UserAction};
 

@@ -20,7 +20,7 @@ use super::auth::{Principal, Sender};
 use super::endpoint::{Describe, Operation};
 use super::stream_permits::StreamPermit;
 use super::{Api, ApiError, findings, notes, query, search};
-use crate::history::{Cursor, HistoryAlert, Query};
+use tiercel_history::{Cursor, HistoryAlert, Query};
 use tiercel_notify::fingerprint_text;
 use tiercel_triage::{AgentState, AlertOutcome, FindingStatus, State};
 

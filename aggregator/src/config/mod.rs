@@ -23,8 +23,8 @@ use tracing::warn;
 
 use self::raw::{RawConfig, RawSharedConfig};
 use crate::backups::Schedule;
-use crate::history::{ClickHouseOptions, Retention};
 use crate::shared_config::SharedConfig;
+use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_raft::{Member, NodeId};
 
 /// Read if no other file is given.

@@ -11,8 +11,6 @@ use tiercel_certs::KeyPairFiles;
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::condition::{Lists, SearchCondition};
 use tiercel_detection::event::Text;
-use tiercel_detection::label;
-use tiercel_detection::matcher::Matcher;
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential};
 use tiercel_proto::mtls::ClientRole;
 
@@ -24,9 +22,10 @@ use super::raw::{
 use super::time_intervals::{find, time_intervals};
 use super::{ApiProxy, ApiSettings, ApiToken, Cluster, Config, HttpInputTls, Listen, OidcRole, OidcSettings, TlsFiles};
 use crate::backups::{BackupRetention, Schedule};
-use crate::history::{ClickHouseOptions, Retention};
 use crate::shared_config::{NoQuorum, SharedConfig, Watchdog};
+use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_notify::{AlertTemplate, Receivers};
+use tiercel_notify::{check_label, read_matchers};
 use tiercel_raft::{Member, NodeId, check_address};
 use tiercel_triage::{Access, GroupBy, InhibitRule, Policy, Route, TimeInterval};
 
@@ -353,7 +352,7 @@ fn route(
     };
     let children = raw.routes.into_iter().map(|child| route(child, &own, depth + 1, definitions, document)).collect();
     Route {
-        matchers: matchers(&raw.matchers, document),
+        matchers: read_matchers(&raw.matchers, document),
         condition: raw.condition.and_then(|text| condition(&text, &definitions.lists, document)),
         active_time_intervals: find(&raw.active_time_intervals, &definitions.time_intervals, document),
         mute_time_intervals: find(&raw.mute_time_intervals, &definitions.time_intervals, document),
@@ -384,29 +383,9 @@ fn condition(text: &Located<String>, lists: &Lists, document: &mut Document) -> 
     None
 }
 
-fn matchers(raw: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
-    let mut matchers = Vec::new();
-    for text in raw {
-        match Matcher::parse(&text.value) {
-            Ok(matcher) => {
-                check_label(text, matcher.parts().0, document);
-                matchers.push(matcher);
-            }
-            Err(error) => document.error(text, error.to_string()),
-        }
-    }
-    matchers
-}
-
 fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
     names.iter().for_each(|name| check_label(name, &name.value, document));
     names.iter().map(|name| name.value.as_str().into()).collect()
-}
-
-fn check_label(at: &Located<String>, name: &str, document: &mut Document) {
-    if let Some(hint) = label::hint(name) {
-        document.warn(at, format!("unknown label `{name}`"), hint);
-    }
 }
 
 fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
@@ -414,8 +393,8 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
         document.error(matchers, "expected at least one matcher");
     }
     InhibitRule {
-        source: matchers(&raw.source_matchers.value, document),
-        target: matchers(&raw.target_matchers.value, document),
+        source: read_matchers(&raw.source_matchers.value, document),
+        target: read_matchers(&raw.target_matchers.value, document),
         equal: labels(&raw.equal, document),
         equal_if_missing: raw.equal_if_missing,
         for_ms: milliseconds(document.in_range(raw.resolve_timeout, WINDOWS, RESOLVE_TIMEOUT_DEFAULT)),

@@ -15,8 +15,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use super::circuit_breaker::CircuitBreaker;
-use crate::history::{ArchivePage, History};
 use crate::shared_config::CurrentConfig;
+use tiercel_history::{ArchivePage, History};
 use tiercel_notify::{Archive, DeliveryError};
 use tiercel_raft::Cluster;
 use tiercel_triage::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command};
@@ -137,6 +137,10 @@ impl ArchiveWorker {
     async fn store(&mut self, archive: &dyn Archive, alerts: &[ArchiveAlert]) -> Option<u64> {
         let receiver = &*self.name;
         let response = timeout(archive.timeout(), archive.store(alerts)).await;
+        if !matches!(response, Ok(Ok(_))) {
+            // The same batch again: the request may still arrive, and must not replace an object that has more alerts.
+            self.batch_alerts_max = alerts.len().max(1);
+        }
         let (after, source) = match response {
             Ok(Ok(rejected)) => {
                 if self.circuit_breaker.is_open() {

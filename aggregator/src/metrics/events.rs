@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::exposition::Exposition;
 use super::names;
-use crate::history::{SeriesCount, SeriesLabels};
+use tiercel_history::{SeriesCount, SeriesLabels};
 
 /// Host name that falcosidekick uses for alerts without one.
 const NO_HOST: &str = "unknown";

@@ -17,10 +17,10 @@ pub(crate) use exposition::CONTENT_TYPE;
 pub use inputs::{InputStats, Rejection, RejectionReason};
 
 use crate::cluster_view::{ClusterView, ReplicatedCounters};
-use crate::history::{History, HistoryStats};
 use crate::ingest::{AlertSubmitter, IngestStats, MemorySpool};
 use crate::shared_config::{ConfigStatus, CurrentConfig};
 use exposition::Exposition;
+use tiercel_history::{History, HistoryStats};
 use tiercel_notify::{AttemptStats, LATENCY_BUCKETS_SECONDS, Receivers};
 use tiercel_raft::{ClusterStatus, Health, Role, WRITE_BUCKETS_SECONDS};
 use tiercel_triage::{ArchiveProgress, FailureReason, UnixMillis};

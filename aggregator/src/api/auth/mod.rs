@@ -37,7 +37,7 @@ pub use token::{Token, TokenError};
 use super::session::verify_password;
 use super::{Api, ApiError};
 use crate::config::{ApiProxy, ApiSettings};
-use crate::history::Filter;
+use tiercel_history::Filter;
 
 /// Limit for simultaneous questions to the leader whether an unknown secret is valid.
 const LOOKUPS_MAX: usize = 8;

@@ -20,9 +20,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use self::sql::{AT, Sql};
+use super::backend::counts::{self, HOUR_MS};
 use super::backend::{Backend, Resolution, Visit};
 use super::columns::{ColumnsBuilder, Part};
-use super::counts::{self, HOUR_MS};
 use super::record::Key;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Position, Query};
 use tiercel_triage::UnixMillis;

@@ -86,7 +86,7 @@ fn fair_share(mut usages: Vec<u64>, bytes_max: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::agent;
+    use crate::tests::agent;
 
     /// Each part as `sender:other+critical`, oldest first.
     fn usage(part: &str) -> Usage {

@@ -10,9 +10,9 @@ mod clickhouse;
 mod columns;
 #[cfg(test)]
 mod condition_tests;
-mod counts;
 mod error;
 mod filter;
+mod query;
 mod queue;
 mod record;
 mod retention;
@@ -32,16 +32,17 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 pub use backend::Backend;
+pub use backend::counts::FacetQuery;
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use columns::{FindingState, FindingStates};
-pub use counts::FacetQuery;
 pub use error::HistoryError;
 pub use filter::{Filter, ProcessFilter};
+pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
 pub use retention::Retention;
-pub use search::{Page, Query};
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::{ArchivePage, Totals};
+pub use store::ArchivePage;
+pub use tables::Totals;
 
 use queue::Queue;
 use record::HistoryRecord;
@@ -52,7 +53,7 @@ use tiercel_raft::AlertSink;
 use tiercel_triage::{ArchiveCursor, Record, Sender};
 
 /// File name in `data_dir`.
-pub(crate) const FILE_NAME: &str = "history.redb";
+pub const FILE_NAME: &str = "history.redb";
 
 /// How long a snapshot waits for the history. After a snapshot the log entries are purged, and alerts missing in the
 /// history are lost. But waiting without a limit for a broken disk would let the log grow forever.

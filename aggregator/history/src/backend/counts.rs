@@ -1,15 +1,15 @@
 //! Counts alerts over time and by value.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use rustc_hash::FxHashMap;
 use tiercel_detection::Priority;
 use tiercel_detection::field::Value;
 use tiercel_rest as rest;
 
-use super::backend::{Backend, Resolution};
-use super::columns::{Column, FINGERPRINT, Part, column_of};
-use super::{HistoryError, Query};
+use super::{Backend, Resolution};
+use crate::columns::{Column, FINGERPRINT, Part, column_of};
+use crate::{HistoryError, Query};
 use tiercel_notify::rfc3339;
 use tiercel_triage::UnixMillis;
 
@@ -17,7 +17,7 @@ use tiercel_triage::UnixMillis;
 const VALUES_MAX: usize = 200_000;
 
 const SECOND_MS: u64 = 1_000;
-pub(super) const HOUR_MS: u64 = 3_600 * SECOND_MS;
+pub(crate) const HOUR_MS: u64 = 3_600 * SECOND_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Lengths of the steps of a histogram, except multiples of a day.
@@ -90,7 +90,7 @@ pub(super) fn histogram(
     let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
 
     let mut alerts: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
-    let mut hours: HashMap<u64, u64> = HashMap::new();
+    let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
     let start = if with_baseline { first_hour * HOUR_MS } else { from };
     let query = Query { since: Some(UnixMillis(start.min(from))), until: Some(until), ..query.clone() };
     let resolution = Some(Resolution { from, step_ms });
@@ -130,7 +130,7 @@ pub(super) fn histogram(
 }
 
 /// Counts alerts by the values of fields.
-pub(super) fn facets(
+pub(crate) fn facets(
     backend: &(impl Backend + ?Sized),
     query: &Query,
     wanted: &FacetQuery,

@@ -2,8 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,9 +16,9 @@ use super::block::{self, Row};
 use super::columns::{ColumnsBuilder, Part};
 use super::record::Key;
 use super::segment::Segment;
-use super::store::{Snapshot, Store, lock, readable};
+use super::store::{RecentColumns, RecentPart, Snapshot, Store, lock, readable};
 use super::tables::{KeyRange, StoredBlock, read_block};
-use super::{Cursor, Filter, HistoryAlert, HistoryError};
+use super::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query};
 use tiercel_triage::UnixMillis;
 
 /// Time limit for one page. The client continues with the cursor.
@@ -38,76 +37,10 @@ const RECENT_ROWS: usize = 2_048;
 /// Segments that one search reads at the same time.
 const THREADS: usize = 2;
 
-/// A query of the history.
-#[derive(Debug, Clone, Default)]
-pub struct Query {
-    /// Which alerts to return.
-    pub filter: Filter,
-    /// Only alerts received at or after this time.
-    pub since: Option<UnixMillis>,
-    /// Only alerts received before this time.
-    pub until: Option<UnixMillis>,
-    /// Only alerts newer than this position, usually `head` of an earlier response.
-    pub after: Option<Cursor>,
-    /// Only alerts older than this position, usually `next_cursor` of the previous page.
-    pub cursor: Option<Cursor>,
-    /// Maximum number of alerts.
-    pub limit: usize,
-    /// Stops the search when the client is gone.
-    pub cancelled: Arc<AtomicBool>,
-}
-
-/// A page of results, newest first.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Page {
-    /// The alerts.
-    pub alerts: Vec<HistoryAlert>,
-    /// Cursor for the next page; absent at the end. A page can be short or empty and still have one, because the time of
-    /// one query is limited.
-    pub next_cursor: Option<Cursor>,
-    /// Position of the newest alert, whether it matches or not. A client polls for alerts after it.
-    pub head: Option<Cursor>,
-}
-
-/// Columns of the alerts that are not in a segment yet. Their size is limited like that of a segment.
-#[derive(Debug, Default)]
-pub(super) struct RecentColumns {
-    /// [`Snapshot::epoch`] of the columns.
-    epoch: u64,
-    parts: Vec<RecentPart>,
-}
-
-#[derive(Debug, Clone)]
-struct RecentPart {
-    last_block: Key,
-    /// Position of the newest alert.
-    newest: Key,
-    is_full: bool,
-    columns: Arc<[u8]>,
-}
-
 impl RecentPart {
     fn new(last_block: Key, builder: ColumnsBuilder) -> Result<Self, HistoryError> {
         let (newest, is_full) = (builder.newest().unwrap_or(last_block), builder.len() >= RECENT_ROWS);
         Ok(Self { last_block, newest, is_full, columns: builder.finish()?.into() })
-    }
-}
-
-impl Query {
-    /// Whether this position is within the query.
-    fn contains(&self, key: Key) -> bool {
-        let cursor = Cursor::from_key(key);
-        !self.is_after(cursor) && !self.is_before(cursor)
-    }
-
-    /// Whether this position and all later ones are outside of the query.
-    fn is_after(&self, cursor: Cursor) -> bool {
-        self.until.is_some_and(|until| cursor.received_at >= until) || self.cursor.is_some_and(|end| cursor >= end)
-    }
-
-    /// Whether this position and all earlier ones are outside of the query.
-    fn is_before(&self, cursor: Cursor) -> bool {
-        self.after.is_some_and(|after| cursor <= after) || self.since.is_some_and(|since| cursor.received_at < since)
     }
 }
 

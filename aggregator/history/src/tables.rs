@@ -10,7 +10,6 @@ use super::block::{self, Block, Row};
 use super::record::Key;
 use super::segment::{SegmentInfo, Segments};
 use super::series::{SeriesCount, SeriesLabels, SeriesTable, SeriesUpdate};
-use super::store::Totals;
 use super::{HistoryError, Position};
 use tiercel_triage::UnixMillis;
 
@@ -228,4 +227,19 @@ pub(super) fn read_series(database: &Database) -> Result<Vec<(SeriesLabels, Seri
         }
     }
     Ok(rows)
+}
+
+/// Totals of the history.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Number of alerts.
+    pub records: u64,
+    /// Size of all files.
+    pub bytes: u64,
+    /// Size of the alerts that are not in a segment yet.
+    pub recent_bytes: u64,
+    /// The last log position that was written.
+    pub last_position: Option<Position>,
+    /// When the newest alert was received.
+    pub newest_at: Option<UnixMillis>,
 }

@@ -1,5 +1,7 @@
 //! Where searches find alerts: in the files of this node, or in a database.
 
+pub(crate) mod counts;
+
 use std::collections::HashSet;
 use std::fmt::Debug;
 
@@ -8,7 +10,7 @@ use tiercel_rest as rest;
 use tokio::sync::Semaphore;
 
 use super::columns::Part;
-use super::{FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query, counts};
+use super::{FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 use tiercel_triage::UnixMillis;
 
 /// Gets a part of the history and its matching rows.

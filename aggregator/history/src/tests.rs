@@ -19,7 +19,6 @@ use super::retention::Removed;
 use super::store::{ArchivePage, Store, lock};
 use super::tables::read_block;
 use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Position, Query, Retention};
-use crate::testing;
 use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, StoredAlert, UnixMillis};
 
 /// Removes all alerts.
@@ -58,7 +57,7 @@ pub(super) fn record(
         rule: alert.rule.clone(),
         priority,
         hostname: alert.hostname.clone(),
-        sender: testing::agent(&alert.hostname),
+        sender: agent(&alert.hostname),
         resource: alert.hostname.clone(),
         fingerprint: u128::from(log_index % 2),
         spread_key: 0,
@@ -328,7 +327,6 @@ fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
 #[test]
 fn one_sender_does_not_evict_the_alerts_of_others() {
     let client = |name: &str| Sender { kind: SenderKind::HttpInput, name: name.into() };
-    let agent = testing::agent;
     check_shares(
         2 << 20,
         &[(1, agent("web-1")), (1, client("10.0.0.1")), (1, Sender::cluster()), (97, agent("web-2"))],
@@ -341,7 +339,7 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
 fn critical_alerts_are_evicted_last() {
     let directory = tempfile::tempdir().unwrap();
     let priority = |n| if n % 50 == 0 { Priority::Critical } else { Priority::Error };
-    let (store, written) = flood(directory.path(), 2 << 20, |n| (testing::agent("web-1"), priority(n)));
+    let (store, written) = flood(directory.path(), 2 << 20, |n| (agent("web-1"), priority(n)));
     let critical = search("priority = critical");
     assert_eq!(store.query(&critical).unwrap().alerts.len() as u64, written / 50);
 }
@@ -349,7 +347,7 @@ fn critical_alerts_are_evicted_last() {
 #[test]
 fn remaining_alerts_are_found_after_others_were_evicted() {
     let directory = tempfile::tempdir().unwrap();
-    let sender = |n| testing::agent(if n % 10 == 0 { "web-1" } else { "web-2" });
+    let sender = |n| agent(if n % 10 == 0 { "web-1" } else { "web-2" });
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
     let alerts = all_alerts(&store);
     assert_eq!(alerts.len() as u64, store.totals().records);
@@ -380,7 +378,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
 fn damage_loses_only_the_damaged_alerts() {
     let directory = tempfile::tempdir().unwrap();
     let database = directory.path().join("history.redb");
-    let (store, _) = flood(directory.path(), 2 << 20, |_| (testing::agent("web-1"), Priority::Notice));
+    let (store, _) = flood(directory.path(), 2 << 20, |_| (agent("web-1"), Priority::Notice));
     let mut alerts = all_alerts(&store);
     drop(store);
     let damages: [fn(&Path); 5] = [
@@ -738,4 +736,8 @@ fn alerts_are_counted_by_value() {
     assert_eq!(facets("rule exists", &["proc.pid"], None, "4").1[0].0, 11);
     assert_eq!(store.fingerprints(&search("hostname = db-1")).unwrap(), ([1].into(), true));
     assert_eq!(facets("rule exists", &["proc.tty"], None, ""), (11, vec![(0, vec![])]));
+}
+
+pub(crate) fn agent(name: &str) -> Sender {
+    Sender { kind: SenderKind::Agent, name: name.into() }
 }

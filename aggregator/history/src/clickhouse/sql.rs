@@ -9,9 +9,9 @@ use tiercel_detection::condition::{SearchCondition, SearchField};
 use tiercel_detection::field::FieldType;
 use tiercel_proto::AlertId;
 
-use crate::history::columns::{FINGERPRINT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of};
-use crate::history::record::Key;
-use crate::history::{Filter, Query};
+use crate::columns::{FINGERPRINT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of};
+use crate::record::Key;
+use crate::{Filter, Query};
 
 /// The time of an alert, in milliseconds.
 pub(super) const AT: &str = "toUnixTimestamp64Milli(received_at)";

@@ -20,11 +20,11 @@ use tiercel_proto::v1;
 use tiercel_triage::UnixMillis;
 use tokio::runtime::Runtime;
 
-use super::counts::HOUR_MS;
+use super::backend::counts::HOUR_MS;
 use super::store::Store;
 use super::tests::{record, store_with};
 use super::{Backend, ClickHouse, ClickHouseOptions, FacetQuery, Filter, HistoryAlert, ProcessFilter, Query};
-use crate::testing;
+use crate::tests::agent;
 
 const ALERTS: u64 = 80;
 
@@ -153,13 +153,13 @@ impl Server {
         let has_library = |python: &String| {
             Command::new(python).args(["-c", "import chdb"]).output().is_ok_and(|output| output.status.success())
         };
-        let installed = root.join("../.tools/bin/python3").display().to_string();
+        let installed = root.join("../../.tools/bin/python3").display().to_string();
         let Some(python) = [installed, "python3".to_owned()].into_iter().find(has_library) else {
             println!("SKIPPED: chdb is not installed; `dev/setup.sh test` installs it");
             return None;
         };
         let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
-        let script = root.join("src/history/clickhouse/server.py");
+        let script = root.join("src/clickhouse/server.py");
         let mut process = Command::new(python).arg(script).arg(port.to_string()).spawn().unwrap();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(process.try_wait().unwrap().is_none(), "the server exited");
@@ -182,8 +182,10 @@ impl Server {
         let table = table.unwrap().split(';').next().unwrap();
         let client = self.http.client(&[]).unwrap();
         self.runtime.block_on(client.send(client.post().body(table))).unwrap();
-        let receivers =
-            testing::receivers(&format!("[{{name: a, clickhouse: {{url: '{}'}}}}]", self.http.url.as_ref().unwrap()));
+        let text = format!("[{{name: a, clickhouse: {{url: '{}'}}}}]", self.http.url.as_ref().unwrap());
+        let mut document = tiercel_config::Document::parse("receivers.yaml", &text, "", []);
+        let entries: Vec<_> = document.read(&document.root()).unwrap();
+        let (receivers, _) = tiercel_notify::build(&mut document, &entries, None);
         let (_, archive) = receivers.archives().next().unwrap();
         let mut after = None;
         loop {
@@ -267,7 +269,7 @@ fn compare(store: &Store, database: &ClickHouse) {
         command_line: "".into(),
         user: "".into(),
     }];
-    let processes = Some(ProcessFilter { sender: testing::agent("web-1"), processes });
+    let processes = Some(ProcessFilter { sender: agent("web-1"), processes });
     for filter in [Filter { matchers: vec![matcher], ..Filter::default() }, Filter { processes, ..Filter::default() }] {
         let query = Query {
             filter,
@@ -314,7 +316,7 @@ fn history_clickhouse_and_rule_engine_find_the_same_alerts() {
                 "tags": tags[pick(3)], "output": format!("12:00:00.000000000: {} {rule}", priority.name()),
             });
             let mut record = record(n, 0, n * HOUR_MS, rule, priority, &host);
-            record.record.alert.sender = testing::agent(&host);
+            record.record.alert.sender = agent(&host);
             record.record.alert.fingerprint = n.into();
             record.record.alert.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };

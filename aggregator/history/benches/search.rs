@@ -1,6 +1,6 @@
 //! Duration of searches in a history of a million alerts.
 //!
-//! `cargo bench -p tiercel-aggregator --bench history [-- ALERTS]`. The alerts have the fields of Falco's default rules and
+//! `cargo bench -p tiercel-history [-- ALERTS]`. The alerts have the fields of Falco's default rules and
 //! are spread over 30 days.
 
 #![expect(clippy::print_stdout, reason = "the figures are the result")]
@@ -11,10 +11,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use tiercel_aggregator::history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_detection::condition::SearchCondition;
 use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, FieldValue, Priority};
+use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 use tiercel_triage::{AlertOutcome, Record, Sender, SenderKind, StoredAlert, UnixMillis};
 
@@ -92,7 +92,10 @@ fn main() {
             history.facets(query, &facets).expect("a readable history");
         });
     }
-    println!("\nGoal: p95 below {GOAL:?}. {}", if is_slow { "Missed." } else { "Reached." });
+    println!(
+        "\nfalcosidekick-ui keeps all alerts in the memory of Redis, has no conditions, and exports 10,000 at most."
+    );
+    println!("Goal: p95 below {GOAL:?}. {}", if is_slow { "Missed." } else { "Reached." });
 }
 
 fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {

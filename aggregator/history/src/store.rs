@@ -11,11 +11,10 @@ use tiercel_proto::error::Chain;
 
 use super::block::{self, Block};
 use super::record::{HistoryRecord, Key};
-use super::search::RecentColumns;
 use super::segment::{self, Segments};
 use super::series::{AlertLabels, Counts, SeriesCount, SeriesLabels, SeriesTable, SeriesUpdate};
-use super::tables::{self, BLOCKS, FORMAT, RUNS, StoredBlock, Tables};
-use super::{Cursor, Filter, HistoryAlert, HistoryError, Position};
+use super::tables::{self, BLOCKS, FORMAT, RUNS, StoredBlock, Tables, Totals};
+use super::{Cursor, Filter, HistoryAlert, HistoryError};
 use tiercel_raft::DiskError;
 use tiercel_triage::{ArchiveAlert, ArchiveCursor, UnixMillis};
 
@@ -32,21 +31,6 @@ pub struct ArchivePage {
     pub alerts: Vec<ArchiveAlert>,
     /// The last alert that was read; `None` if there was none.
     pub through: Option<ArchiveCursor>,
-}
-
-/// Totals of the history.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Totals {
-    /// Number of alerts.
-    pub records: u64,
-    /// Size of all files.
-    pub bytes: u64,
-    /// Size of the alerts that are not in a segment yet.
-    pub recent_bytes: u64,
-    /// The last log position that was written.
-    pub last_position: Option<Position>,
-    /// When the newest alert was received.
-    pub newest_at: Option<UnixMillis>,
 }
 
 /// Recent blocks and the index in a database, older blocks in segments. Totals and series are cached in memory.
@@ -72,6 +56,23 @@ pub(super) struct Snapshot {
     pub(super) segments: Arc<Segments>,
     /// Number of times that recent alerts have moved to a segment.
     pub(super) epoch: u64,
+}
+
+/// Columns of the alerts that are not in a segment yet. Their size is limited like that of a segment.
+#[derive(Debug, Default)]
+pub(super) struct RecentColumns {
+    /// [`Snapshot::epoch`] of the columns.
+    pub(super) epoch: u64,
+    pub(super) parts: Vec<RecentPart>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct RecentPart {
+    pub(super) last_block: Key,
+    /// Position of the newest alert.
+    pub(super) newest: Key,
+    pub(super) is_full: bool,
+    pub(super) columns: Arc<[u8]>,
 }
 
 impl Store {

@@ -1,0 +1,58 @@
+//! Queries and their results.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use tiercel_triage::UnixMillis;
+
+use super::record::Key;
+use super::{Cursor, Filter, HistoryAlert};
+
+/// A query of the history.
+#[derive(Debug, Clone, Default)]
+pub struct Query {
+    /// Which alerts to return.
+    pub filter: Filter,
+    /// Only alerts received at or after this time.
+    pub since: Option<UnixMillis>,
+    /// Only alerts received before this time.
+    pub until: Option<UnixMillis>,
+    /// Only alerts newer than this position, usually `head` of an earlier response.
+    pub after: Option<Cursor>,
+    /// Only alerts older than this position, usually `next_cursor` of the previous page.
+    pub cursor: Option<Cursor>,
+    /// Maximum number of alerts.
+    pub limit: usize,
+    /// Stops the search when the client is gone.
+    pub cancelled: Arc<AtomicBool>,
+}
+
+/// A page of results, newest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The alerts.
+    pub alerts: Vec<HistoryAlert>,
+    /// Cursor for the next page; absent at the end. A page can be short or empty and still have one, because the time of
+    /// one query is limited.
+    pub next_cursor: Option<Cursor>,
+    /// Position of the newest alert, whether it matches or not. A client polls for alerts after it.
+    pub head: Option<Cursor>,
+}
+
+impl Query {
+    /// Whether this position is within the query.
+    pub(super) fn contains(&self, key: Key) -> bool {
+        let cursor = Cursor::from_key(key);
+        !self.is_after(cursor) && !self.is_before(cursor)
+    }
+
+    /// Whether this position and all later ones are outside of the query.
+    pub(super) fn is_after(&self, cursor: Cursor) -> bool {
+        self.until.is_some_and(|until| cursor.received_at >= until) || self.cursor.is_some_and(|end| cursor >= end)
+    }
+
+    /// Whether this position and all earlier ones are outside of the query.
+    pub(super) fn is_before(&self, cursor: Cursor) -> bool {
+        self.after.is_some_and(|after| cursor <= after) || self.since.is_some_and(|since| cursor.received_at < since)
+    }
+}
