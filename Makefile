@@ -17,7 +17,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster fuzz check fix
+.PHONY: help setup build packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster bench-web fuzz check fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -76,17 +76,18 @@ chaos: ## inject faults into a real cluster, with SEEDS (20) from SEED (1); fail
 sim: ## simulate a cluster with faults and power cuts, with SEEDS (1000) from SEED (1); each seed is reproducible
 	@dev/setup.sh build
 	TIERCEL_SIMULATION_FIRST=$(SEED) TIERCEL_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --release --locked -p tiercel-aggregator --test simulation \
-	  cluster_keeps_its_promises_whatever_the_seed -- --nocapture
+	  whatever_the_seed -- --nocapture --test-threads=1
 
 mutants: ## apply known bugs to a copy of the sources; fails if the tests do not detect one
 	@dev/setup.sh build
 	SEEDS=$(SEEDS) loadtest/mutants/run.sh
 
-bench: ## measure rule evaluation, system call overhead and the replicated state
+bench: ## measure rule evaluation, system call overhead, the replicated state and searches
 	@dev/setup.sh build
 	$(CARGO) bench --locked -p tiercel-detection --bench engine
 	$(CARGO) bench --locked -p tiercel-agent
 	$(CARGO) bench --locked -p tiercel-aggregator --bench state
+	$(CARGO) bench --locked -p tiercel-history --bench search
 
 bench-load: ## count received and dropped events under heavy load and Falco's rules
 	@dev/setup.sh build
@@ -102,6 +103,11 @@ bench-cluster: ## measure throughput, failover and memory of three aggregators, 
 	@dev/setup.sh bench
 	$(CARGO) build --release --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/release/tiercel-loadtest bench
+
+bench-web: ## measure the longest task of the page Live at 500 alerts per second
+	@dev/setup.sh test
+	$(CARGO) build --release --locked $(PROGRAMS)
+	TIERCEL_BENCH=1 $(CARGO) test --release --locked -p tiercel-loadtest --test web browser -- --nocapture
 
 fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
 	@dev/setup.sh fuzz

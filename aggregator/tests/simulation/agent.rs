@@ -155,30 +155,9 @@ impl Process<'_> {
     }
 
     fn produce_alert(&mut self, rule: u64) {
-        let random = &mut rand::rng();
         let number = self.agent.counts.produced.fetch_add(1, Ordering::Relaxed);
-        let hostname = &self.agent.name;
-        // On the host, in a container, or in a workload that runs on all hosts.
-        let place = match random.random_range(0..3) {
-            0 => vec![],
-            1 => vec![("container.name", "db".to_owned())],
-            _ => vec![("k8s.ns.name", "shop".to_owned()), ("k8s.pod.name", hostname.replace("web", "cart"))],
-        };
-        let command = ("proc.cmdline", (*COMMANDS.choose(random).unwrap()).to_owned());
-        let field = |(name, value): (&str, String)| (name.into(), FieldValue::Text(value.into()));
-        let priority = *[Priority::Critical, Priority::Error, Priority::Notice].choose(random).unwrap();
-        let alert = Alert {
-            time: Timestamp(number),
-            rule: format!("rule {rule}").into(),
-            priority,
-            source: "syscall".into(),
-            hostname: hostname.clone(),
-            output: format!("alert {number}").into(),
-            fields: place.into_iter().chain([command]).map(field).collect(),
-            tags: [].into(),
-            processes: Vec::new(),
-        };
-        let lane = self.lanes[Lane::of(priority).index()].back_mut().unwrap();
+        let alert = random_alert(&self.agent.name, rule, number);
+        let lane = self.lanes[Lane::of(alert.priority).index()].back_mut().unwrap();
         lane.alerts.push(alert);
     }
 
@@ -280,6 +259,31 @@ impl Process<'_> {
         } else if expected > Sequence::FIRST {
             self.acknowledge(id, Sequence(expected.0 - 1));
         }
+    }
+}
+
+/// Returns an alert of one of a few findings.
+pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
+    let random = &mut rand::rng();
+    // On the host, in a container, or in a workload that runs on all hosts.
+    let place = match random.random_range(0..3) {
+        0 => vec![],
+        1 => vec![("container.name", "db".to_owned())],
+        _ => vec![("k8s.ns.name", "shop".to_owned()), ("k8s.pod.name", hostname.replace("web", "cart"))],
+    };
+    let command = ("proc.cmdline", (*COMMANDS.choose(random).unwrap()).to_owned());
+    let field = |(name, value): (&str, String)| (name.into(), FieldValue::Text(value.into()));
+    let priority = *[Priority::Critical, Priority::Error, Priority::Notice].choose(random).unwrap();
+    Alert {
+        time: Timestamp(number),
+        rule: format!("rule {rule}").into(),
+        priority,
+        source: "syscall".into(),
+        hostname: hostname.clone(),
+        output: format!("alert {number}").into(),
+        fields: place.into_iter().chain([command]).map(field).collect(),
+        tags: [].into(),
+        processes: Vec::new(),
     }
 }
 

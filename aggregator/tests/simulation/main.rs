@@ -18,6 +18,7 @@ mod notification_checker;
 mod people;
 mod receiver;
 mod stores;
+mod triage_only;
 
 use std::collections::BTreeMap;
 use std::env;

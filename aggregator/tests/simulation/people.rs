@@ -26,7 +26,7 @@ pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instan
         let Some(leader) = lan.leader() else { continue };
         let action = match checker.findings().choose(&mut rand::rng()) {
             Some(finding) if rand::random() => acknowledge(finding),
-            Some(_) | None => silence(leader.cluster.read(|state| state.now())),
+            Some(_) | None => silence(leader.cluster.read(|state| state.now()), RULES),
         };
         let author = Author::new(AuthorKind::Certificate, "alice");
         let result = leader.cluster.apply_user_action(author, action).await;
@@ -34,10 +34,10 @@ pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instan
     }
 }
 
-/// Silences a rule, on all hosts or on one.
-fn silence(now: UnixMillis) -> UserAction {
+/// Silences one of the first rules, on all hosts or on one.
+pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
     let random = &mut rand::rng();
-    let rule = format!("rule = \"rule {}\"", random.random_range(0..RULES));
+    let rule = format!("rule = \"rule {}\"", random.random_range(0..rules));
     let hostname = random.random::<bool>().then(|| format!("hostname = web-{}", random.random_range(1..=3)));
     let matchers = [Some(rule), hostname].iter().flatten().map(|text| Matcher::parse(text).unwrap()).collect();
     UserAction::SetSilence(Silence {
@@ -52,7 +52,7 @@ fn silence(now: UnixMillis) -> UserAction {
     })
 }
 
-fn acknowledge(finding: &Finding) -> UserAction {
+pub(super) fn acknowledge(finding: &Finding) -> UserAction {
     let command = finding.alert.field("proc.cmdline").unwrap();
     let note = format!("{} on {}: {command}", finding.alert.rule, finding.resource).into();
     let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);

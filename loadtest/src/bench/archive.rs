@@ -1,4 +1,4 @@
-//! An archive in a real PostgreSQL, which is down while alerts arrive and the leader is killed; and the throughput of
+//! Archives in real servers, which are down while alerts arrive and the leader is killed; and the throughput of
 //! PostgreSQL and Kafka beside one request per alert, as falcosidekick sends them.
 
 use std::path::Path;
@@ -8,9 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::{Value, json};
 
+use super::archive_servers::{ArchiveServers, Stored};
 use super::load::{self, Amount};
 use super::report::{Goal, Report};
-use crate::harness::{Cluster, ClusterSetup, Host, Kafka, Pki, Postgresql, WebhookReceiver, resident_mib, wait_for};
+use crate::harness::{
+    Cluster, ClusterSetup, Host, Kafka, Pki, Postgresql, WebhookReceiver, metric_sum, resident_mib, wait_for,
+};
 
 /// Time with the load before and after the outage.
 const MARGIN: Duration = Duration::from_secs(10);
@@ -22,24 +25,16 @@ const CONNECTIONS: u64 = 4;
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-/// Alerts of the load. Those of the cluster itself are archived too.
-const ROWS: &str = "SELECT count(*) FROM falco_alerts WHERE rule LIKE 'Storm%'";
-const DISTINCT: &str = "SELECT count(DISTINCT alert_id) FROM falco_alerts WHERE rule LIKE 'Storm%'";
-
 pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
-    let Some(mut database) = Postgresql::start()? else {
-        report.skip("archive", "PostgreSQL is not installed; `dev/setup.sh bench` installs it");
+    let Some(mut servers) = ArchiveServers::start(directory)? else {
+        report.skip("archive", "a server is not installed; `dev/setup.sh bench` installs it");
         return Ok(());
     };
     let webhook = WebhookReceiver::start()?;
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 60 };
-    let receivers = vec![
-        json!({ "name": "hook", "webhook": { "url": webhook.url() } }),
-        json!({ "name": "database", "postgresql": {
-            "address": database.address(), "user": "tiercel", "database": "postgres",
-        } }),
-    ];
+    let mut receivers = servers.receivers();
+    receivers.push(json!({ "name": "hook", "webhook": { "url": webhook.url() } }));
     let settings = json!({ "agents": { "offline_after": "1h" }, "receivers": receivers });
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let mut cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
@@ -47,9 +42,9 @@ pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Re
     let duration = outage + MARGIN * 2;
     let sent = (rate * duration.as_secs()).next_multiple_of(6);
     let load = load::start("outage", &cluster, &pki, Amount { alerts: sent, rate, duration: duration + TIME_LIMIT })?;
-    wait_for("the first archived alert", TIME_LIMIT, || rows(&database).filter(|rows| *rows > 0))?;
+    wait_for("the first archived alert", TIME_LIMIT, || servers.kafka.messages().ok().filter(|count| *count > 0))?;
     sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
-    database.kill()?;
+    servers.begin_outage()?;
     let down_at = Instant::now();
     sleep(outage / 4);
     let before = memory(&cluster)?;
@@ -59,21 +54,22 @@ pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Re
     cluster.node_mut(leader).restart()?;
     sleep(outage.saturating_sub(down_at.elapsed()));
     let after = memory(&cluster)?;
-    database.restart()?;
+    servers.end_outage()?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
     // Without an error: the table shows what is missing.
-    wait_for("all alerts in the database", TIME_LIMIT, || rows(&database).filter(|rows| *rows >= sent)).ok();
-    let [rows, distinct] = [ROWS, DISTINCT].map(|sql| database.query(sql));
-    let (rows, distinct): (f64, f64) = (rows?.parse()?, distinct?.parse()?);
+    let lag = || Some(metric_sum(&cluster.metrics(leader).ok()?, "tiercel_aggregator_archive_lag_alerts"));
+    wait_for("all alerts in the archives", 3 * TIME_LIMIT, || lag().filter(|lag| *lag == 0)).ok();
     let what = format!("archive down for {} s at {rate} alerts/s, leader killed", outage.as_secs());
     report.result(&format!("{what}: accepted"), acked as f64, "alerts", Goal::None);
-    report.result(&format!("{what}: lost"), acked as f64 - distinct, "alerts", Goal::Exactly(0.0));
-    report.result(&format!("{what}: twice"), rows - distinct, "alerts", Goal::Exactly(0.0));
+    for (server, Stored { alerts, distinct_ids }) in servers.stored()? {
+        report.result(&format!("{server}: lost"), acked as f64 - distinct_ids as f64, "alerts", Goal::Exactly(0.0));
+        report.result(&format!("{server}: twice"), (alerts - distinct_ids) as f64, "alerts", Goal::Exactly(0.0));
+    }
     let what = "growth of the largest node in the last 3/4 of the outage";
     report.result(what, after - before, "MiB", Goal::AtMost(64.0));
 
-    throughput(&cluster, receivers, &database, directory, report)
+    throughput(&cluster, receivers, &servers.postgresql, directory, report)
 }
 
 /// Measures how fast new archives get all stored alerts, beside one request per alert.
@@ -132,11 +128,6 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
     })?;
     let elapsed = started_at.elapsed().as_secs_f64();
     Ok(database.query("SELECT count(*) FROM single")?.parse::<f64>()? / elapsed)
-}
-
-/// Returns the number of archived alerts; `None` while the database or the table does not exist.
-fn rows(database: &Postgresql) -> Option<u64> {
-    database.query(ROWS).ok()?.parse().ok()
 }
 
 /// Returns the memory of the largest node.

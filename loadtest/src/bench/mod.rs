@@ -4,6 +4,7 @@
 
 mod alertmanager;
 mod archive;
+mod archive_servers;
 mod cluster;
 mod disk;
 mod faults;
@@ -64,7 +65,7 @@ pub enum Part {
     Alertmanager,
     /// Lost and repeated notifications of both systems after a node failure and a network partition.
     Faults,
-    /// Alerts in PostgreSQL after an outage in which the leader was killed, and throughput of PostgreSQL and Kafka beside
+    /// Alerts in four archives after an outage in which the leader was killed, and throughput of PostgreSQL and Kafka beside
     /// one request per alert.
     Archive,
     /// Notifications about a storm of alerts, and the latency of a critical one in its middle.

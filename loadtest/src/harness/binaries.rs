@@ -22,3 +22,8 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     );
     Ok(path)
 }
+
+/// Returns the path of a program that `dev/setup.sh` has installed for this repository.
+pub fn tool(name: &str) -> Option<PathBuf> {
+    Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.tools/bin").join(name)).filter(|path| path.exists())
+}

@@ -14,11 +14,9 @@ use rskafka::record::Record;
 use tiercel_ports::free_address;
 use tokio::runtime::Runtime;
 
+use super::binaries::tool;
 use super::daemon::Daemon;
 use super::wait::wait_for;
-
-/// Where `dev/setup.sh` installs the broker.
-const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/bin/tansu");
 
 /// Topic with one partition.
 const TOPIC: &str = "falco";
@@ -35,7 +33,7 @@ pub struct Kafka {
     address: SocketAddr,
     partition: PartitionClient,
     runtime: Runtime,
-    _daemon: Daemon,
+    daemon: Daemon,
 }
 
 impl Kafka {
@@ -44,13 +42,11 @@ impl Kafka {
     /// # Errors
     /// Fails if the broker does not start.
     pub fn start(directory: &Path) -> anyhow::Result<Option<Self>> {
-        if !Path::new(PROGRAM).exists() {
-            return Ok(None);
-        }
+        let Some(program) = tool("tansu") else { return Ok(None) };
         let address = free_address()?;
         let url = format!("tcp://{address}");
         let arguments = ["--listener-url", &url, "--advertised-listener-url", &url, "--silent"];
-        let daemon = Daemon::start("tansu", Path::new(PROGRAM), &arguments, directory)?;
+        let daemon = Daemon::start("tansu", &program, &arguments, directory)?;
         wait_for("the broker", TIME_LIMIT, || TcpStream::connect(address).ok()).with_context(|| daemon.log_tail())?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let partition = runtime.block_on(async {
@@ -58,7 +54,7 @@ impl Kafka {
             client.controller_client()?.create_topic(TOPIC, 1, 1, 5_000).await?;
             connect(address).await
         })?;
-        Ok(Some(Self { address, partition, runtime, _daemon: daemon }))
+        Ok(Some(Self { address, partition, runtime, daemon }))
     }
 
     /// Returns the address for clients.
@@ -73,6 +69,27 @@ impl Kafka {
     pub fn messages(&self) -> anyhow::Result<u64> {
         let offset = self.runtime.block_on(self.partition.get_offset(OffsetAt::Latest))?;
         u64::try_from(offset).context("the offset is negative")
+    }
+
+    /// Returns the process.
+    pub fn daemon(&self) -> &Daemon {
+        &self.daemon
+    }
+
+    /// Returns the values of all messages.
+    ///
+    /// # Errors
+    /// Fails if the broker does not respond.
+    pub fn values(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+        let mut values = Vec::new();
+        loop {
+            let fetch = self.partition.fetch_records(i64::try_from(values.len())?, 1..4 << 20, 500);
+            let (records, _) = self.runtime.block_on(fetch)?;
+            if records.is_empty() {
+                return Ok(values);
+            }
+            values.extend(records.into_iter().map(|it| it.record.value.unwrap_or_default()));
+        }
     }
 
     /// Produces messages one after the other on each connection, and returns how many were stored per second.

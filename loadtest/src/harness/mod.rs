@@ -30,7 +30,7 @@ mod webhook_receiver;
 
 pub use agent::{Agent, AgentSetup};
 pub use api::Api;
-pub use binaries::binary;
+pub use binaries::{binary, tool};
 pub use clock::SkewedClock;
 pub use cluster::{Cluster, ClusterSetup, Host, Node};
 pub use container::{Container, Rootfs};

@@ -181,6 +181,31 @@ test("dialogs are accessible", async () => {
   }
 });
 
+// A benchmark, which needs a release build: `make bench-web`.
+test.runIf(process.env.TIERCEL_BENCH)("Live follows 500 alerts per second", async () => {
+  await page.goto("/live?q=rule+%3D+Flood");
+  await page.getByText("Following.").waitFor();
+  const longTasks = await page.evaluateHandle(() => {
+    const durations: number[] = [];
+    const observer = new PerformanceObserver((list) => durations.push(...list.getEntries().map((it) => it.duration)));
+    observer.observe({ type: "longtask" });
+    return durations;
+  });
+  const startedAt = Date.now();
+  for (let batch = 0; batch < 200; batch++) {
+    const alert = (_: unknown, host: number) => {
+      const fields = { "proc.cmdline": "id" };
+      return { priority: "Notice", rule: "Flood", hostname: `web-${batch}-${host}`, tags: [], fields };
+    };
+    await sendAlerts(Array.from({ length: 50 }, alert));
+    await new Promise((resolve) => setTimeout(resolve, Math.max(0, startedAt + 100 * (batch + 1) - Date.now())));
+  }
+  const rate = Math.round(10_000 / ((Date.now() - startedAt) / 1000));
+  await page.getByRole("log").getByText("web-199-49").first().waitFor();
+  const durations = await longTasks.jsonValue();
+  process.stdout.write(`Live at ${rate} alerts/s: tasks above 50 ms: [${durations}], goal: none above 100 ms\n`);
+});
+
 async function violationsInBothThemes(name: string): Promise<string[]> {
   const found: string[] = [];
   for (const colorScheme of ["dark", "light"] as const) {

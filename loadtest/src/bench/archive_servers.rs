@@ -1,0 +1,144 @@
+//! Real servers for archives.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use crate::harness::{Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, wait_for};
+
+/// Time limit of the start of a server, and of reading all its alerts.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+
+/// Creates the bucket, and writes the content of all its objects to a file.
+const READ_BUCKET: &str = "
+import boto3, gzip, sys
+s3 = boto3.resource('s3', 'us-east-1', endpoint_url=sys.argv[1], aws_access_key_id='a', aws_secret_access_key='b')
+with open(sys.argv[2], 'wb') as file:
+    for entry in s3.create_bucket(Bucket='falco').objects.all():
+        file.write(gzip.decompress(entry.get()['Body'].read()))";
+
+/// One server of each kind; stopped when dropped.
+pub(super) struct ArchiveServers<'a> {
+    pub(super) postgresql: Postgresql,
+    pub(super) kafka: Kafka,
+    s3: HttpServer,
+    opensearch: HttpServer,
+    directory: &'a Path,
+}
+
+struct HttpServer {
+    address: SocketAddr,
+    daemon: Daemon,
+}
+
+/// Alerts of the load in an archive. Those of the cluster itself are archived too.
+pub(super) struct Stored {
+    pub(super) alerts: u64,
+    pub(super) distinct_ids: u64,
+}
+
+impl<'a> ArchiveServers<'a> {
+    /// Starts the servers; `None` if one is not installed.
+    pub(super) fn start(directory: &'a Path) -> anyhow::Result<Option<Self>> {
+        std::fs::create_dir_all(directory)?;
+        let data = directory.join("opensearch").display().to_string();
+        let Some(opensearch) = HttpServer::start("opensearch", &[&data], directory)? else { return Ok(None) };
+        let Some(s3) = HttpServer::start("moto_server", &["-H", "127.0.0.1", "-p"], directory)? else {
+            return Ok(None);
+        };
+        let Some((postgresql, kafka)) = Postgresql::start()?.zip(Kafka::start(directory)?) else { return Ok(None) };
+        std::fs::write(directory.join("credentials"), "[default]\naws_access_key_id=a\naws_secret_access_key=b\n")?;
+        let servers = Self { postgresql, kafka, s3, opensearch, directory };
+        servers.read_bucket()?;
+        Ok(Some(servers))
+    }
+
+    /// Returns a receiver for each server.
+    pub(super) fn receivers(&self) -> Vec<Value> {
+        vec![
+            json!({ "name": "database", "postgresql": {
+                "address": self.postgresql.address(), "user": "tiercel", "database": "postgres",
+            } }),
+            json!({ "name": "topic", "kafka": { "brokers": [self.kafka.address()] } }),
+            json!({ "name": "bucket", "s3": {
+                "url": self.s3.url(), "bucket": "falco", "region": "us-east-1",
+                "credentials_file": self.directory.join("credentials"),
+            } }),
+            json!({ "name": "index", "elasticsearch": { "url": self.opensearch.url() } }),
+        ]
+    }
+
+    /// Kills PostgreSQL and pauses the others. They process requests that have timed out when they continue.
+    pub(super) fn begin_outage(&mut self) -> anyhow::Result<()> {
+        self.postgresql.kill()?;
+        self.paused().into_iter().try_for_each(Daemon::pause)
+    }
+
+    pub(super) fn end_outage(&mut self) -> anyhow::Result<()> {
+        self.postgresql.restart()?;
+        self.paused().into_iter().try_for_each(Daemon::resume)
+    }
+
+    fn paused(&self) -> [&Daemon; 3] {
+        [self.kafka.daemon(), &self.s3.daemon, &self.opensearch.daemon]
+    }
+
+    /// Counts the alerts in each server.
+    pub(super) fn stored(&self) -> anyhow::Result<[(&'static str, Stored); 4]> {
+        let count = |what| {
+            let sql = format!("SELECT count({what}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
+            anyhow::Ok(self.postgresql.query(&sql)?.parse()?)
+        };
+        wait_for("a refresh", TIME_LIMIT, || get(self.opensearch.address, "/_refresh").ok())?;
+        let found: Value = serde_json::from_str(&get(self.opensearch.address, "/_count?q=rule:Storm*")?.1)?;
+        // The ID of a document is that of its alert.
+        let documents = found["count"].as_u64().with_context(|| format!("OpenSearch responded with {found}"))?;
+        Ok([
+            ("PostgreSQL", Stored { alerts: count("*")?, distinct_ids: count("DISTINCT alert_id")? }),
+            ("Kafka", Stored::count(&self.kafka.values()?.concat())?),
+            ("S3", Stored::count(&self.read_bucket()?)?),
+            ("OpenSearch", Stored { alerts: documents, distinct_ids: documents }),
+        ])
+    }
+
+    fn read_bucket(&self) -> anyhow::Result<Vec<u8>> {
+        let file = self.directory.join("objects");
+        let mut python = Command::new(tool("python3").context("Python is not installed")?);
+        let output = run_bounded(python.args(["-c", READ_BUCKET, &self.s3.url()]).arg(&file), TIME_LIMIT)?;
+        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(std::fs::read(file)?)
+    }
+}
+
+impl HttpServer {
+    /// Starts a program whose last argument is its port.
+    fn start(name: &str, arguments: &[&str], directory: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(program) = tool(name) else { return Ok(None) };
+        let address = free_address()?;
+        let daemon = Daemon::start(name, &program, &[arguments, &[&address.port().to_string()]].concat(), directory)?;
+        wait_for(name, TIME_LIMIT, || get(address, "/").ok()).with_context(|| daemon.log_tail())?;
+        Ok(Some(Self { address, daemon }))
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+}
+
+impl Stored {
+    fn count(documents: &[u8]) -> anyhow::Result<Self> {
+        let mut ids = Vec::new();
+        for document in serde_json::Deserializer::from_slice(documents).into_iter::<Value>() {
+            let document = document?;
+            if document["rule"].as_str().is_some_and(|rule| rule.starts_with("Storm")) {
+                ids.push(document["tiercel"]["alert_id"].to_string());
+            }
+        }
+        Ok(Self { alerts: ids.len() as u64, distinct_ids: BTreeSet::from_iter(ids).len() as u64 })
+    }
+}
