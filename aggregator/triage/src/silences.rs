@@ -270,8 +270,14 @@ impl Silences {
     }
 
     /// Whether an active silence covers all alerts of the summary.
-    pub(super) fn covers_summary(&self, summary: &RateLimitSummary, now: UnixMillis) -> bool {
-        self.active(now).any(|silence| silence.covers_summary(summary))
+    pub(super) fn covers_summary(
+        &self,
+        summary: &RateLimitSummary,
+        findings: &TrackedFindings,
+        now: UnixMillis,
+    ) -> bool {
+        let are_on_several_hosts = || findings.are_on_several_hosts(&summary.rule, summary.since);
+        self.active(now).any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts()))
     }
 
     /// Whether an active silence may cover an alert of the finding that a notification only counted.
@@ -280,8 +286,14 @@ impl Silences {
     }
 
     /// Whether an active silence covers every alert with this rule, host name and priority.
-    pub(super) fn covers_kind(&self, rule: &str, hostname: &str, priority: Priority, now: UnixMillis) -> bool {
-        self.active(now).any(|silence| silence.covers_kind(rule, hostname, priority))
+    pub(super) fn covers_kind(
+        &self,
+        kind: &(Text, Text, Priority),
+        is_on_several_hosts: bool,
+        now: UnixMillis,
+    ) -> bool {
+        let (rule, hostname, priority) = kind;
+        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.covers_kind(rule, hostname, *priority))
     }
 
     fn active(&self, now: UnixMillis) -> impl Iterator<Item = &Silence> {

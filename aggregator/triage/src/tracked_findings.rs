@@ -10,6 +10,7 @@ use tiercel_detection::event::Text;
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
+use super::notification::summarises;
 use super::persistent_map::PersistentMap;
 use super::{AlertOutcome, StoredAlert, UnixMillis};
 
@@ -324,6 +325,12 @@ impl TrackedFindings {
     /// Whether several hosts may have the finding, for example because its workload runs on them.
     pub(super) fn is_on_several_hosts(&self, fingerprint: u128) -> bool {
         self.get(fingerprint).is_none_or(|finding| finding.hostnames.len() > 1)
+    }
+
+    /// The same for the findings that a notification only counts: those of the rule with alerts since this time. The
+    /// notification does not list the hosts of their duplicates.
+    pub(super) fn are_on_several_hosts(&self, rule: &str, since: UnixMillis) -> bool {
+        self.iter().any(|(_, it)| it.hostnames.len() > 1 && it.last_at >= since && summarises(rule, &it.rule))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u128, &Arc<TrackedFinding>)> {

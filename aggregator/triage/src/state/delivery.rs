@@ -273,7 +273,9 @@ impl State {
         match &row.content {
             PendingContent::Finding(finding) => self.silences.covers(&finding.alert, &self.tracked_findings, self.now),
             PendingContent::Group(group) => group.is_touched(&self.silences, &self.tracked_findings, self.now),
-            PendingContent::RateLimitSummary(summary) => self.silences.covers_summary(summary, self.now),
+            PendingContent::RateLimitSummary(summary) => {
+                self.silences.covers_summary(summary, &self.tracked_findings, self.now)
+            }
             PendingContent::Update(_) => false,
         }
     }

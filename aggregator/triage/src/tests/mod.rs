@@ -223,6 +223,8 @@ fn item(word: &str) -> Item {
 fn alert(rule: &str, receivers: &str) -> StoredAlert {
     let finding = rule.trim_end_matches('^');
     let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
+    // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.
+    let (finding, hostname) = hostname.strip_prefix('=').map_or((finding, hostname), |hostname| (spread, hostname));
     let alert = Alert {
         time: Timestamp(0),
         rule: rule.into(),

@@ -389,3 +389,19 @@ fn author_is_the_one_who_sent_the_request() {
     let entries: Vec<_> = state.audit_log().map(|entry| (&*entry.change.action, entry.author.to_string())).collect();
     assert_eq!(entries, [("acknowledge findings", "ada".to_owned()), ("create silence", "ada".to_owned())]);
 }
+
+#[test]
+fn silence_for_one_host_keeps_counted_findings_that_have_duplicates_on_another() {
+    let rate_limited = "burst-1 burst-2 burst-3 burst-4".to_owned();
+    let omitted = (1..=600).map(|number| format!("loud-{number}@chat")).collect::<Vec<_>>().join(" ");
+    for (alerts, duplicate) in [(rate_limited, "burst-4+=web-2"), (omitted, "loud-600+=web-2@chat")] {
+        for (duplicate, pending) in [("", 0), (duplicate, 1)] {
+            let mut state = State::default();
+            let admit = format!("0s admit web-1 1 1 {alerts} {duplicate}");
+            for command in [&*admit, "61s tick", "62s silence 1 0 70 hostname=web-1"] {
+                run(&mut state, command, &mut String::new());
+            }
+            assert_eq!(state.outbox_len(), pending, "{duplicate}");
+        }
+    }
+}
