@@ -25,9 +25,7 @@ pub(crate) struct Server(Child);
 impl Server {
     /// Starts a program and waits until it accepts connections. Without the program, prints why the test is skipped.
     pub(crate) fn start(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>, port: u16) -> Option<Self> {
-        let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(program);
-        let path = if installed.exists() { installed } else { program.into() };
-        let spawned = Command::new(path).args(args).stdin(Stdio::null()).spawn();
+        let spawned = command(program).args(args).stdin(Stdio::null()).spawn();
         let Ok(child) = spawned else {
             println!("SKIPPED: {program} is not installed; `dev/setup.sh test` installs it");
             return None;
@@ -49,6 +47,12 @@ impl Drop for Server {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+/// Returns the command for a program of `dev/setup.sh` or of the system.
+pub(crate) fn command(program: &str) -> Command {
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(program);
+    Command::new(if installed.exists() { installed } else { program.into() })
 }
 
 /// Serves HTTP on this port, or on a free one if it is 0, and returns the URL.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -9,6 +10,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
+use tiercel_detection::FieldValue;
 use tiercel_http_client::header::{AUTHORIZATION, CONTENT_TYPE};
 use tiercel_http_client::{
     HttpClient, OptionError, RequestBuilder, RequestError, Response, StatusCode, Url, read_secret, read_text,
@@ -70,7 +72,7 @@ impl ElasticsearchArchive {
         let create = |object_type| self.send(self.client.post_to(url.clone()).json(&self.index.template(object_type)));
         let [elasticsearch, opensearch] = OBJECT_TYPES;
         match create(elasticsearch).await {
-            Err(error) if error.to_string().contains(elasticsearch) => create(opensearch).await.map(drop),
+            Err(error) if error.status == Some(StatusCode::BAD_REQUEST) => create(opensearch).await.map(drop),
             created => created.map(drop),
         }
     }
@@ -96,7 +98,11 @@ impl ElasticsearchArchive {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
         let action = json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
         // Kibana and data streams expect this name.
-        let document = document::render_archived(alert).replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
+        let document = document::render_archived(&with_short_fields(alert)).replacen(
+            '{',
+            &format!("{{\"@timestamp\":\"{time}\","),
+            1,
+        );
         format!("{action}\n{document}\n")
     }
 
@@ -199,4 +205,22 @@ impl fmt::Display for ItemError {
         write!(formatter, "{}: {}", self.kind, self.reason.as_deref().unwrap_or("no reason given"))?;
         self.caused_by.as_ref().map_or(Ok(()), |cause| write!(formatter, ": {cause}"))
     }
+}
+
+/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes of a term of Lucene. An
+/// attacker could keep alerts out of the archive with a long command line.
+fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
+    fn shorten(value: &mut FieldValue) {
+        const BYTES_MAX: usize = 30_000;
+        if let FieldValue::List(items) = value {
+            items.iter_mut().for_each(shorten);
+        } else if let FieldValue::Text(text) = value
+            && text.len() > BYTES_MAX
+        {
+            *text = format!("{}…", &text[..text.floor_char_boundary(BYTES_MAX)]).into();
+        }
+    }
+    let mut archived = archived.clone();
+    Arc::make_mut(&mut archived.alert).fields.iter_mut().for_each(|(_, value)| shorten(value));
+    archived
 }

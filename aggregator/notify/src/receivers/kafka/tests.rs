@@ -1,12 +1,11 @@
 //! Against a real broker. Tansu keeps its topics in memory.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use rskafka::client::partition::UnknownTopicHandling;
 use rskafka::client::{Client, ClientBuilder};
 
-use crate::testing::{Server, archive, certify, free_port, store};
+use crate::testing::{Server, archive, certify, command, free_port, store};
 
 const PARTITIONS: i32 = 2;
 
@@ -88,7 +87,7 @@ async fn connections_to_all_brokers_use_tls() {
         return;
     };
     let broker = format!("tcp://127.0.0.1:{port}");
-    let created = Command::new("tansu").args(["topic", "create", "--broker", &broker, "falco"]).status();
+    let created = command("tansu").args(["topic", "create", "--broker", &broker, "falco"]).status();
     assert!(created.unwrap().success());
     let options = format!("brokers: ['localhost:{tls_port}'], tls: true, ca_file: {directory}/server.crt");
     store(&*archive("kafka", &options), [1]).await.unwrap();
