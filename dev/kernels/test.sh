@@ -3,7 +3,7 @@
 #
 #   dev/kernels/test.sh [DEBIAN-PACKAGE...]      default: the dependency of linux-image-amd64
 #
-# TIERCEL_KERNEL_TESTS="doors:: hooks::" runs only tests with these names. Each kernel is downloaded with apt-get and
+# TIERCEL_KERNEL_TESTS="files:: hooks::" runs only tests with these names. Each kernel is downloaded with apt-get and
 # booted in qemu without hardware virtualisation, with an initial RAM disk that contains busybox and our programs. All
 # tests of node-agent/tests/kernel must pass, and the agent must report a test event and the signal that stops it. The
 # virtual machine has no disk and no network. Files are written only to target/kernels.

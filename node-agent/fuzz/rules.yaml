@@ -1,4 +1,4 @@
-# Fields of every class, so that the whole of an event is described and judged.
+# Fields of every class, so that the whole of an event is described and evaluated.
 - rule: File
   desc: descriptors and paths
   condition: evt.type in (open, openat, openat2, rename, renameat2, unlinkat) and (fd.name startswith /etc or fs.path.name glob "/tmp/*")

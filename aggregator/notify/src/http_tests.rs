@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use schemars::SchemaGenerator;
 use serde_json::Value;
 use tiercel_detection::{Alert, FieldValue};
-use tiercel_triage::{ArchiveAlert, Content, Finding, Notification};
+use tiercel_triage::{ArchiveAlert, Content, Finding, Notification, NotificationEvent};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -244,6 +244,16 @@ fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
     }
 }
 
+/// Returns whether a resolved finding causes a request.
+async fn resolves(receivers: &Receivers, server: &TestServer) -> bool {
+    let Some(notifier) = receivers.get("test") else { return false };
+    let event = NotificationEvent::Resolved { by: "ada".into(), note: "".into() };
+    server.requests.lock().unwrap().clear();
+    // The tests of the presets check the response of the service.
+    drop(notifier.deliver(&Notification { event, reference: Some("1".into()), ..examples::finding() }).await);
+    !server.requests.lock().unwrap().is_empty()
+}
+
 /// Returns a line of the table, and what is not as expected.
 async fn check(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
@@ -278,7 +288,17 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     expect("credentials", &auth.starts_with("missing").to_string(), "false");
     let content = values(&head, &body);
     expect("body", content.as_ref().err().map_or("", String::as_str), "");
-    let content = content.unwrap_or_default().len();
+    let content = content.unwrap_or_default();
+    let ids = [
+        examples::finding().key.to_string(),
+        examples::archived(1).alert_id.to_string(),
+        finding.fingerprint.to_string(),
+    ];
+    let has_id = ids.iter().any(|id| format!("{text}{content:?}").contains(id));
+    let content = content.len();
+    let is_batch = receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
+    let [batch, id, resolve] =
+        [is_batch, has_id, resolves(&receivers, &server).await].map(|is| if is { "yes" } else { "-" });
 
     for (behaviour, expected) in EXPECTED {
         let (url, server) = TestServer::start(behaviour).await;
@@ -320,7 +340,9 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         write!(size, ", {part} {length} of {limit}").unwrap();
     }
     let template = if has_text { "yes" } else { "-" };
-    let line = format!("{name:16}{request:76}{content:>4}  yes    7s           {auth:14}{template:9} {size}\n");
+    let line = format!(
+        "{name:16}{request:76}{content:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
+    );
     (line, problems)
 }
 
@@ -332,7 +354,12 @@ async fn every_http_receiver_survives_what_servers_do() {
     let checks = futures::stream::iter(kinds().filter(is_http).map(check)).buffered(8);
     let checked = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>()).await.unwrap();
     let (lines, problems): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
-    let header = ["receiver", "request", "JSON", "retry  Retry-After  auth          template  size of 64 KiB"];
+    let header = [
+        "receiver",
+        "request",
+        "JSON",
+        "retry  Retry-After  auth          template  batch  ID in body  resolve  size of 64 KiB",
+    ];
     println!("{:16}{:76}{}  {}\n{}", header[0], header[1], header[2], header[3], lines.concat());
     assert!(lines.len() > 40, "found only {} receivers", lines.len());
     assert_eq!(problems.concat(), "");

@@ -42,7 +42,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     #[test]
-    fn time_goes_on_while_the_wall_clock_is_an_hour_behind_the_log() {
+    fn time_advances_while_the_wall_clock_is_an_hour_behind_the_log() {
         let start = Instant::now();
         let mut clock = Clock::new(start);
         let log = UnixMillis(10 * HOUR_MS);

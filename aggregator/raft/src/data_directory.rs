@@ -1,5 +1,5 @@
 //! The data directory. Its files must belong together before a node uses them: a node with an old or empty log would
-//! vote twice in one term, and would have forgotten acked alerts without a message.
+//! vote twice in one term, and would have lost acked alerts without a message.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -12,13 +12,13 @@ pub fn majority(voters: usize) -> usize {
 pub(crate) fn objection(voters: &BTreeSet<NodeId>, alive: &BTreeSet<NodeId>) -> Option<String> {
     let answering = voters.intersection(alive).count();
     let needed = majority(voters.len());
-    let silent: Vec<String> = voters.difference(alive).map(ToString::to_string).collect();
+    let unreachable: Vec<String> = voters.difference(alive).map(ToString::to_string).collect();
     (answering < needed).then(|| {
         format!(
             "the change would need a quorum of {} of {} voters, but only {answering} respond (not responding: {})",
             needed,
             voters.len(),
-            silent.join(", ")
+            unreachable.join(", ")
         )
     })
 }
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn change_must_leave_a_majority_that_answers() {
+    fn change_must_leave_a_reachable_quorum() {
         assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
         assert_eq!(objection(&[1, 2, 3].into(), &[1, 2].into()), None);
         let reason = objection(&[1, 2].into(), &[1, 3].into()).unwrap();

@@ -24,7 +24,7 @@ use tiercel_history::{Cursor, HistoryAlert, Query};
 use tiercel_notify::fingerprint_text;
 use tiercel_triage::{AgentState, AlertOutcome, FindingStatus, State};
 
-/// How often a stream checks for news. The history is written as often.
+/// How often a stream checks for new events. The history is written as often.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the status is computed.

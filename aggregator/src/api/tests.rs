@@ -363,7 +363,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
 }
 
 #[actix_web::test]
-async fn nobody_gets_in_without_certificate_or_token() {
+async fn requests_require_certificate_or_token() {
     let server = TestServer::open(1, Some(TOKEN));
     let url = format!("{}/api/v1/status", server.url);
     let stranger = server.stranger();
@@ -417,7 +417,7 @@ impl Log {
 }
 
 #[actix_web::test]
-async fn whoever_is_refused_is_logged_with_address_and_reason() {
+async fn rejected_client_is_logged_with_address_and_reason() {
     let log = Log::default();
     let writer = log.clone();
     tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
@@ -589,7 +589,7 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
 }
 
 #[actix_web::test]
-async fn silences_that_nobody_can_mean_are_refused() {
+async fn invalid_silences_are_rejected() {
     let server = TestServer::open(0, None);
     let post = async |path: &str, matchers: Value, ends_at: &str| {
         let silence = json!({"matchers": matchers, "endsAt": ends_at});
@@ -1006,7 +1006,7 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
 }
 
 #[actix_web::test]
-async fn node_in_quarantine_tells_only_how_it_is() {
+async fn quarantined_node_serves_only_its_status() {
     let server = TestServer::open(1, None);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
     for path in ["/api/v1/counters?consistency=stale", "/api/v1/alerts", "/api/v2/silences"] {

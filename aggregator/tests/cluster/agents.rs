@@ -21,7 +21,7 @@ fn notified(receiver: &Receiver) -> Vec<String> {
         Content::Finding(finding) => {
             format!("{} {}", finding.alert.rule.rsplit(' ').next().unwrap(), finding.alert.hostname)
         }
-        Content::Group(_) | Content::RateLimitSummary(_) => panic!("nothing is folded here: {content:?}"),
+        Content::Group(_) | Content::RateLimitSummary(_) => panic!("expected a single finding: {content:?}"),
     };
     let mut notified: Vec<_> = receiver.seen().iter().map(|seen| describe(&seen.content)).collect();
     notified.sort();
@@ -30,7 +30,7 @@ fn notified(receiver: &Receiver) -> Vec<String> {
 }
 
 #[test]
-fn who_falls_silent_is_told_and_who_is_heard_is_not() {
+fn only_agents_without_heartbeats_are_reported() {
     run(async {
         let mut bench = Bench::new(3);
         bench.offline_after = OFFLINE_AFTER;
@@ -60,7 +60,7 @@ fn who_falls_silent_is_told_and_who_is_heard_is_not() {
         stopped.leave().await;
 
         let expected = ["offline killed", "stopped stopped"];
-        wait_until("both to be told", || (notified(&receiver) == expected).then_some(())).await;
+        wait_until("both to be notified", || (notified(&receiver) == expected).then_some(())).await;
         assert_eq!(state(&bench, leader, "alive"), Some(AgentState::Connected));
         assert_eq!(state(&bench, leader, "killed"), Some(AgentState::Offline));
 
@@ -69,7 +69,7 @@ fn who_falls_silent_is_told_and_who_is_heard_is_not() {
         let killed = Agent::connect(&bench, other, "killed").await.unwrap();
         killed.beat().await;
         let expected = ["offline killed", "online killed", "stopped stopped"];
-        wait_until("the return to be told", || (notified(&receiver) == expected).then_some(())).await;
+        wait_until("the return to be notified", || (notified(&receiver) == expected).then_some(())).await;
         beating.abort();
         wait_until("the new leader to miss one", || {
             notified(&receiver).contains(&"offline alive".to_owned()).then_some(())

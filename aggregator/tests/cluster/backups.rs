@@ -40,7 +40,7 @@ fn one_node_writes_the_backup_that_is_due_and_all_know_of_it() {
 }
 
 #[test]
-fn backup_that_cannot_be_written_is_complained_about() {
+fn backup_that_cannot_be_written_causes_a_warning() {
     run(async {
         let mut bench = Bench::new(1);
         bench.start_all().await;

@@ -209,8 +209,8 @@ impl Bench {
         let name = format!("aggregator-{expected}");
         let member = new_member();
         let Member { raft, ingest, .. } = member.clone();
-        let invite = Operation::Add { name: name.clone(), raft, ingest };
-        let token = self.node(through).cluster.operate(&ada(), invite).await.unwrap().token.unwrap();
+        let add = Operation::Add { name: name.clone(), raft, ingest };
+        let token = self.node(through).cluster.operate(&ada(), add).await.unwrap().token.unwrap();
         assert_eq!(token.node, expected, "ids go up and are never given twice");
         let node =
             tiercel_raft::join(&self.data(expected), &token, &self.credentials(Role::Aggregator, &name)).await.unwrap();

@@ -35,7 +35,7 @@ fn notification_arrives_once_and_is_recorded() {
 }
 
 #[test]
-fn failure_is_repeated_and_refusal_is_not() {
+fn failure_is_repeated_and_rejection_is_not() {
     run(async {
         let mut bench = Bench::new(1);
         let receiver = Receiver::new([Behaviour::Fail, Behaviour::Reject]);
@@ -74,7 +74,7 @@ fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
 }
 
 #[test]
-fn refusals_in_a_row_slow_the_attempts_down() {
+fn rejections_in_a_row_slow_the_attempts_down() {
     run(async {
         let mut bench = Bench::new(1);
         let receiver = Receiver::new([Behaviour::Reject; 64]);
@@ -84,11 +84,11 @@ fn refusals_in_a_row_slow_the_attempts_down() {
         let rules: Vec<String> = (0..64).map(|number| format!("rule {number}")).collect();
         let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
         assert_eq!(agent.send(1, &rules).await, Answer::Ack(64));
-        counters_when(&bench, 1, "refusals", |sums| sums.failed_total() >= 3).await;
+        counters_when(&bench, 1, "rejections", |sums| sums.failed_total() >= 3).await;
         // Shorter than the shortest pause: without pauses, all notifications would have failed by now.
         tokio::time::sleep(std::time::Duration::from_millis(700)).await;
         let dead = bench.node(1).cluster.counters().failed_total();
-        assert!(dead < 32, "{dead} given up at once");
+        assert!(dead < 32, "{dead} failed at once");
     });
 }
 

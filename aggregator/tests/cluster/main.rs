@@ -13,6 +13,6 @@ mod delivery;
 mod membership;
 mod quarantine;
 mod receiver;
+mod recovery;
 mod replication;
 mod silences;
-mod walk;

@@ -67,7 +67,7 @@ fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
 }
 
 #[test]
-fn change_that_would_leave_no_majority_is_refused_with_the_reason() {
+fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;
@@ -85,7 +85,7 @@ fn change_that_would_leave_no_majority_is_refused_with_the_reason() {
 }
 
 #[test]
-fn member_moves_to_other_addresses_and_stays_who_it_is() {
+fn member_moves_to_other_addresses_and_keeps_its_id() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;

@@ -229,11 +229,11 @@ fn each_door_opens_only_for_its_role() {
                 .is_err_and(|status| status.code() != tonic::Code::InvalidArgument),
             Err(_) => true,
         };
-        assert!(rejected, "an agent got through to the peers' door");
+        assert!(rejected, "an agent was accepted on the Raft port");
         let peer = ClientTls::new(&bench.credentials(Role::Aggregator, "aggregator-1"));
         let channel = peer.connect(bench.raft_address(1), None).await.unwrap();
         let status = RaftClient::new(channel).vote(v1::RaftRequest { body: Vec::new().into() }).await.unwrap_err();
-        assert_eq!(status.code(), tonic::Code::InvalidArgument, "a peer is heard, and this message is none");
+        assert_eq!(status.code(), tonic::Code::InvalidArgument, "the member is accepted, its message is invalid");
     });
 }
 

@@ -94,10 +94,10 @@ struct Process<'a> {
     lanes: &'a mut [VecDeque<Stream>; 3],
     attempt: u64,
     requests: Option<mpsc::Sender<(StreamId, Batch)>>,
-    news: mpsc::Sender<(u64, News)>,
+    events: mpsc::Sender<(u64, ConnectionEvent)>,
 }
 
-enum News {
+enum ConnectionEvent {
     Connected,
     Disconnected,
     Answer(StreamId, Result<Admitted, ProposeError>),
@@ -119,10 +119,10 @@ impl Agent {
     }
 
     async fn run(&self, lanes: &mut [VecDeque<Stream>; 3], generation: u64) {
-        let (sender, mut news) = mpsc::channel(64);
+        let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
         let uplink = StateMachine::new(addresses, Instant::now());
-        let mut process = Process { agent: self, uplink, lanes, attempt: 0, requests: None, news: sender };
+        let mut process = Process { agent: self, uplink, lanes, attempt: 0, requests: None, events: sender };
         let mut next_alert_at = Instant::now();
         while self.counts.restarts_asked.load(Ordering::Relaxed) < generation {
             let now = Instant::now();
@@ -130,18 +130,18 @@ impl Agent {
                 process.produce();
                 next_alert_at += up_to(ALERT_MS_MAX);
             }
-            let heard = process.act(now);
+            let has_sent = process.act(now);
             self.counts.waiting.store(process.waiting(), Ordering::Relaxed);
-            if heard {
+            if has_sent {
                 continue;
             }
             let alert_at = (now < self.busy_until).then_some(next_alert_at);
             let wake_at = process.uplink.next_tick(now).min(now + Duration::from_millis(500));
             let wake_at = alert_at.map_or(wake_at, |at| at.min(wake_at)).max(now + Duration::from_millis(1));
-            if let Ok(Some((attempt, news))) = tokio::time::timeout_at(wake_at.into(), news.recv()).await
+            if let Ok(Some((attempt, event))) = tokio::time::timeout_at(wake_at.into(), events.recv()).await
                 && attempt == process.attempt
             {
-                process.hear(news);
+                process.receive(event);
             }
         }
     }
@@ -174,17 +174,19 @@ impl Process<'_> {
         has_sent
     }
 
-    fn hear(&mut self, news: News) {
+    fn receive(&mut self, event: ConnectionEvent) {
         let now = Instant::now();
-        let input = match news {
-            News::Connected => Input::Connected,
-            News::Disconnected => Input::Disconnected { jitter: Jitter::from_bits(rand::random()) },
-            News::Answer(stream, answer) => match understand(stream, answer.inspect_err(|error| self.refused(error))) {
-                Ok(input) => input,
-                Err(violation) => {
-                    return self.agent.checker.report_violation(format!("{}: {violation}", self.agent.name));
+        let input = match event {
+            ConnectionEvent::Connected => Input::Connected,
+            ConnectionEvent::Disconnected => Input::Disconnected { jitter: Jitter::from_bits(rand::random()) },
+            ConnectionEvent::Answer(stream, answer) => {
+                match understand(stream, answer.inspect_err(|error| self.rejected(error))) {
+                    Ok(input) => input,
+                    Err(violation) => {
+                        return self.agent.checker.report_violation(format!("{}: {violation}", self.agent.name));
+                    }
                 }
-            },
+            }
         };
         if let Input::Acked { stream, through } = &input {
             self.agent.checker.acknowledged(*stream, *through);
@@ -193,8 +195,8 @@ impl Process<'_> {
         commands.into_iter().for_each(|command| self.carry_out(command, now));
     }
 
-    fn refused(&self, error: &ProposeError) {
-        self.agent.checker.log(format!("{} was refused: {error}", self.agent.name));
+    fn rejected(&self, error: &ProposeError) {
+        self.agent.checker.log(format!("{} was rejected: {error}", self.agent.name));
     }
 
     fn carry_out(&mut self, command: Command, now: Instant) {
@@ -207,7 +209,7 @@ impl Process<'_> {
                     lan: self.agent.lan.clone(),
                     node: address.parse().unwrap(),
                     attempt: self.attempt,
-                    news: self.news.clone(),
+                    events: self.events.clone(),
                 };
                 tokio::spawn(connection.run(to_send));
             }
@@ -295,16 +297,16 @@ impl Stream {
 
 /// Converts a response to an input of the uplink. Errors are responses that a correct agent never receives.
 fn understand(stream: StreamId, answer: Result<Admitted, ProposeError>) -> Result<Input, String> {
-    let refused = |after_ms, expected| {
+    let rejected = |after_ms, expected| {
         let after = Duration::from_millis(after_ms);
         Ok(Input::Rejected { lane: stream.lane, stream: Some(stream), pause: after, expected })
     };
     match answer.map(|admitted| admitted.replies.first().copied()) {
         Ok(Some(BatchReply::Accepted { through })) => Ok(Input::Acked { stream, through }),
-        Ok(Some(BatchReply::Gap { expected })) => refused(0, Some(expected)),
+        Ok(Some(BatchReply::Gap { expected })) => rejected(0, Some(expected)),
         Ok(reply @ (Some(BatchReply::Conflict | BatchReply::Full) | None)) => Err(format!("was answered {reply:?}")),
-        Err(ProposeError::Unknown) => refused(100, None),
-        Err(_) => refused(500, None),
+        Err(ProposeError::Unknown) => rejected(100, None),
+        Err(_) => rejected(500, None),
     }
 }
 
@@ -313,14 +315,14 @@ struct Connection {
     lan: Lan,
     node: NodeId,
     attempt: u64,
-    news: mpsc::Sender<(u64, News)>,
+    events: mpsc::Sender<(u64, ConnectionEvent)>,
 }
 
 impl Connection {
     async fn run(self, mut requests: mpsc::Receiver<(StreamId, Batch)>) {
         tokio::time::sleep(up_to(10)).await;
         if let Some(host) = self.lan.host(self.node) {
-            self.log(News::Connected).await;
+            self.log(ConnectionEvent::Connected).await;
             let mut unanswered = FuturesOrdered::new();
             let breaks = tokio::time::sleep(up_to(CONNECTION_MS_MAX));
             tokio::pin!(breaks);
@@ -329,7 +331,7 @@ impl Connection {
                     () = &mut breaks => break,
                     () = host.power.cancelled() => break,
                     Some((stream, answer)) = unanswered.next(), if !unanswered.is_empty() => {
-                        self.log(News::Answer(stream, answer)).await;
+                        self.log(ConnectionEvent::Answer(stream, answer)).await;
                     }
                     request = requests.recv() => {
                         let Some((stream, batch)) = request else { break };
@@ -339,12 +341,12 @@ impl Connection {
                 }
             }
         }
-        self.log(News::Disconnected).await;
+        self.log(ConnectionEvent::Disconnected).await;
     }
 
-    async fn log(&self, news: News) {
+    async fn log(&self, event: ConnectionEvent) {
         // After a kill, the channel is closed.
-        drop(self.news.send((self.attempt, news)).await);
+        drop(self.events.send((self.attempt, event)).await);
     }
 }
 

@@ -35,7 +35,7 @@ impl Simulation {
                 let behaviour = *Behaviour::ALL.choose(random).unwrap();
                 mode.set(behaviour);
                 self.setup.checker.log(format!("{name} is {behaviour:?}"));
-                if behaviour == Behaviour::Well { "mended receiver" } else { "receiver" }
+                if behaviour == Behaviour::Well { "repaired receiver" } else { "receiver" }
             }
             16..19 => {
                 self.counts.choose(random).unwrap().restarts_asked.fetch_add(1, Ordering::Relaxed);
@@ -64,7 +64,7 @@ impl Simulation {
             return "power cut";
         }
         self.power_on().await;
-        "mended power"
+        "repaired power"
     }
 
     /// Starts all nodes without power, and restarts those that have failed.
@@ -106,7 +106,7 @@ impl Simulation {
             _ => {
                 lan.cut([]);
                 lan.set_quality(0, 2);
-                return "mended lan";
+                return "repaired lan";
             }
         }
         "cut lan"

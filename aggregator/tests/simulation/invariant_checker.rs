@@ -134,11 +134,13 @@ impl InvariantChecker {
         memory.duplicates += u64::from(is_duplicate);
         if is_duplicate && !possible_duplicate {
             memory.report_violation(format!(
-                "{receiver} heard notification {id} again, in attempt {attempt}, without a mark"
+                "{receiver} received notification {id} again, in attempt {attempt}, without a mark"
             ));
         }
         if is_duplicate && !may_duplicate {
-            memory.report_violation(format!("{receiver} must hear nothing twice, and heard notification {id} again"));
+            memory.report_violation(format!(
+                "{receiver} must receive nothing twice, and received notification {id} again"
+            ));
         }
     }
 

@@ -217,7 +217,7 @@ impl Simulation {
                 .report_violation(format!("{} messages count as delivered, {} arrived", sums.delivered, seen.messages));
         }
         if sums.failed.keys().any(|reason| *reason != FailureReason::ResultUnknown) {
-            checker.report_violation(format!("messages were given up: {:?}", sums.failed));
+            checker.report_violation(format!("notifications failed: {:?}", sums.failed));
         }
         checker.summary()
     }
@@ -263,7 +263,7 @@ fn one_seed() {
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
          {story:08x}, {faults:?}"
     );
-    let harm: u32 = faults.iter().filter(|(name, _)| !name.starts_with("mended")).map(|(_, count)| count).sum();
+    let harm: u32 = faults.iter().filter(|(name, _)| !name.starts_with("repaired")).map(|(_, count)| count).sum();
     assert!(violations.is_empty(), "seed {seed}:\n{}", violations.join("\n"));
     assert!(harm > 0, "seed {seed}: nothing went wrong, so nothing was shown");
 }

@@ -195,6 +195,6 @@ async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, di
     if failure.contains(KNOWN_FAILURE) {
         checker.log(format!("node {} failed: {failure}", run.node));
     } else if !disk.is_dead() {
-        checker.report_violation(format!("node {} gave up: {failure}", run.node));
+        checker.report_violation(format!("node {} failed: {failure}", run.node));
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct Window {
     pub(super) first_alert: AlertId,
     /// Receivers that were notified, or will be.
     notified: ReceiverSet,
-    /// Priority of the latest notification. An alert with a higher one is news for all receivers.
+    /// Priority of the latest notification. An alert with a higher one triggers a notification to all receivers.
     priority: Priority,
     /// Alerts after the first one.
     pub(super) duplicates: u64,

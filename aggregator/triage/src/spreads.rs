@@ -43,7 +43,7 @@ impl Spreads {
     }
 
     /// Returns the group of the alert if the receiver was notified about the same on another resource, with at least the
-    /// same priority. The time until the next immediate notification begins anew.
+    /// same priority. The time until the next immediate notification restarts.
     pub(super) fn group(
         &mut self,
         receiver: &Text,

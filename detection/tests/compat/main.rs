@@ -88,7 +88,7 @@ impl Case {
     fn evaluation(&self, input: &str) -> Result<(), String> {
         let name = self.ctx.as_deref().ok_or("no event is named")?;
         let event = context::named(name).ok_or_else(|| format!("event {name} is not known here"))?;
-        let wanted = self.expect.as_bool().ok_or_else(|| format!("expected {}, which is no verdict", self.expect))?;
+        let wanted = self.expect.as_bool().ok_or_else(|| format!("expected {}, which is no boolean", self.expect))?;
         let mut condition = Condition::compile(input, DEPTH_MAX).map_err(|error| error.message)?;
         match condition.holds(&event) == wanted {
             true => Ok(()),

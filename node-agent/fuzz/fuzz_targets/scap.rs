@@ -22,7 +22,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-/// Judges the events of a capture.
+/// Evaluates the events of a capture.
 fn replay(bytes: Vec<u8>) -> Result<(), ScapError> {
     let (mut reader, metadata) = Reader::from_input(Cursor::new(bytes))?;
     let mut state = CaptureState::new(&metadata);

@@ -38,12 +38,12 @@ fn rules(official: Option<&Path>) -> RuleSet {
 fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize) -> Vec<Alert> {
     let context =
         OutputContext { hostname: "golden".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::Iso8601 };
-    let mut judges = EnginePool::new(rules.clone(), context, NonZeroUsize::new(threads).unwrap());
+    let mut engines = EnginePool::new(rules.clone(), context, NonZeroUsize::new(threads).unwrap());
     let (mut alerts, mut rest) = (Vec::new(), events);
     for length in lengths.iter().chain(std::iter::repeat(lengths.last().unwrap())) {
         let (round, later) = rest.split_at((*length).min(rest.len()));
-        round.iter().for_each(|event| judges.evaluate(event.clone()));
-        judges.finish(&mut alerts);
+        round.iter().for_each(|event| engines.evaluate(event.clone()));
+        engines.finish(&mut alerts);
         if later.is_empty() {
             return alerts;
         }

@@ -25,7 +25,7 @@ const BURST_BYTES_MAX: usize = 32 * 1024;
 const BURST_PAUSE: Duration = Duration::from_millis(2);
 
 /// A host reports that no server uses the port, unless a firewall prevents it. This is the only error that UDP has.
-const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
+const ICMP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A TCP connection, with or without TLS.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -103,7 +103,7 @@ impl Endpoint {
             burst += message.len();
             socket.send(message.as_bytes()).await.map_err(|error| self.failed(sent > 0, error))?;
         }
-        match tokio::time::timeout(REFUSAL_TIMEOUT, socket.recv(&mut [0])).await {
+        match tokio::time::timeout(ICMP_TIMEOUT, socket.recv(&mut [0])).await {
             Ok(Err(error)) => Err(self.failed(messages.len() > 1, error)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }

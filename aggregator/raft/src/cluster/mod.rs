@@ -271,7 +271,7 @@ impl Cluster {
                 Some(last_contact_ms) if u128::from(last_contact_ms) <= self.inner.quorum_contact_max.as_millis() => {
                     Ok(term)
                 }
-                silent => Err(ProposeError::NoQuorum { last_contact_ms: silent.unwrap_or_default() }),
+                elapsed_ms => Err(ProposeError::NoQuorum { last_contact_ms: elapsed_ms.unwrap_or_default() }),
             },
             Leadership::Elsewhere { node, member } => Err(ProposeError::NotLeader { leader: Some((node, member)) }),
             Leadership::Nowhere => Err(ProposeError::NotLeader { leader: None }),

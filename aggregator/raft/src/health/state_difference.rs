@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_one_that_a_majority_contradicts_is_wrong() {
+    fn only_member_that_differs_from_a_quorum_is_quarantined() {
         let same = [1, 2, 3].map(|node| peer_info(node, &[(10, "a"), (20, "b")]));
         assert_eq!(found(same.clone()), None);
         let [_, two, three] = same.clone();

@@ -26,7 +26,7 @@ const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const NODE: &str = "node";
 const DISK: &str = "disk";
-const INVITED: &str = "invited";
+const HAS_JOINED: &str = "invited";
 /// Newest [format](tiercel_triage::codec) of all entries that were ever written to the file.
 const FORMAT: &str = "format";
 /// Release that wrote the first entry of that format.
@@ -161,7 +161,7 @@ impl Tables {
     pub(super) fn set_joined(&self, node: NodeId) -> Result<(), LogError> {
         let transaction = self.begin()?;
         transaction.set(NODE, &node)?;
-        transaction.set(INVITED, &true)?;
+        transaction.set(HAS_JOINED, &true)?;
         transaction.commit()
     }
 
@@ -185,7 +185,7 @@ impl Tables {
             let owner = LogOwner {
                 node: known.or(node),
                 disk: value::<Uuid>(&values, DISK)?.unwrap_or_else(Uuid::new_v4),
-                has_joined: value::<bool>(&values, INVITED)?.unwrap_or_default(),
+                has_joined: value::<bool>(&values, HAS_JOINED)?.unwrap_or_default(),
             };
             set(&mut values, DISK, &owner.disk)?;
             if let Some(node) = owner.node {

@@ -205,11 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn node_that_lost_its_disk_is_told_so_by_any_other() {
+    fn node_that_lost_its_disk_is_detected_by_any_member() {
         let knows_better =
             PeerInfo { has_members: true, membership_status: MembershipStatus::OtherDisk, ..new_node(3) };
         let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([knows_better]))) else {
-            panic!("refused")
+            panic!("rejected")
         };
         assert!(reason.starts_with("node 1 lost its disk"), "{reason}");
     }
@@ -219,7 +219,7 @@ mod tests {
         let mut other = new_node(2);
         other.founders.remove(&3);
         let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([other]))) else {
-            panic!("refused")
+            panic!("rejected")
         };
         assert!(reason.contains("cluster.members differ: node 2 has"), "{reason}");
     }

@@ -79,18 +79,18 @@ impl Cluster {
 
     /// Returns the ID of the new leader.
     async fn transfer_to(&self, target: NodeId) -> Result<NodeId, OperationError> {
-        let silent = |what: &str| OperationError::Rejected {
+        let rejected = |what: &str| OperationError::Rejected {
             reason: format!("node {target} {what}, this node remains the leader"),
             hint: "choose another voter, or check this one with `tiercelctl cluster doctor`".to_owned(),
         };
         let target_member = self.status().members.into_iter().find(|known| known.node == target);
-        let target_member = target_member.ok_or_else(|| silent("is not a member"))?.member;
+        let target_member = target_member.ok_or_else(|| rejected("is not a member"))?.member;
         self.wait(CATCH_UP_TIMEOUT, || {
             let status = self.status();
             status.members.iter().any(|known| known.node == target && known.match_index == status.last_log_index)
         })
         .await
-        .ok_or_else(|| silent("did not catch up with the log"))?;
+        .ok_or_else(|| rejected("did not catch up with the log"))?;
         self.inner.raft.runtime_config().heartbeat(false);
         tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
         for _ in 0..ELECTIONS_MAX {
@@ -103,7 +103,7 @@ impl Cluster {
                 return Ok(leader);
             }
         }
-        Err(silent("did not win the election"))
+        Err(rejected("did not win the election"))
     }
 
     async fn wait(&self, timeout: Duration, holds: impl Fn() -> bool) -> Option<()> {

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_snapshot_is_refused_with_the_reason() {
+    fn damaged_snapshot_is_rejected_with_the_reason() {
         let folder = tempfile::tempdir().unwrap();
         let snapshots = SnapshotFolder::open(folder.path()).unwrap();
         let path = snapshots.store(&contents(5)).unwrap().path().to_owned();

@@ -82,7 +82,7 @@ async fn log_is_the_same_after_a_restart() {
 }
 
 #[tokio::test]
-async fn log_of_another_node_is_refused() {
+async fn log_of_another_node_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log.redb");
     LogStore::open(&path, 1).unwrap().close().await.unwrap();
@@ -156,7 +156,7 @@ async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
 }
 
 #[tokio::test]
-async fn log_with_a_flipped_bit_or_without_its_end_is_refused_or_whole() {
+async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     let folder = tempfile::tempdir().unwrap();
     let (path, damaged) = (folder.path().join("log.redb"), folder.path().join("damaged.redb"));
     let mut log = LogStore::open(&path, 1).unwrap();
@@ -170,17 +170,17 @@ async fn log_with_a_flipped_bit_or_without_its_end_is_refused_or_whole() {
     let bytes = std::fs::read(&path).unwrap();
     // Most of the file consists of empty pages, so only bytes other than zero are changed.
     let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-    let mut refused = 0;
+    let mut rejected = 0;
     for at in places.iter().step_by(places.len() / 200 + 1) {
         let mut flipped = bytes.clone();
         flipped[*at] ^= 1 << (at % 8);
         std::fs::write(&damaged, flipped).unwrap();
         match read_log(&damaged).await {
             Ok(read) => assert_eq!(read, written, "with a flipped bit in byte {at}"),
-            Err(_) => refused += 1,
+            Err(_) => rejected += 1,
         }
     }
-    assert!(refused > 0, "no flip hit anything");
+    assert!(rejected > 0, "no flip hit anything");
     for length in [bytes.len() / 2, bytes.len() - 4096, 100] {
         std::fs::write(&damaged, &bytes[..length]).unwrap();
         let read = read_log(&damaged).await;

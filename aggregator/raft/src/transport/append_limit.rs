@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_is_always_tried_and_refusals_are_no_sign_of_slowness() {
+    fn one_entry_is_always_tried_and_rejections_are_no_sign_of_slowness() {
         let mut append_limit = AppendLimit::new();
         for _ in 0..100 {
             assert_eq!(append_limit.begin(1), Ok(()));

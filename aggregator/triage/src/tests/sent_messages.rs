@@ -69,7 +69,7 @@ fn status_that_changed_before_the_delivery_follows_it() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" } Some(\"C1\") x1 in C1";
     check("0s admit web-1 1 1 a\n1s acknowledge a 600\n2s claim 1\n3s sent 1/1 C1", &format!("2 {acknowledged}"));
     check("0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1", &format!("2 {acknowledged}"));
-    // An alert with a higher priority is news, and must not be acknowledged automatically.
+    // An alert with a higher priority triggers a notification, and must not be acknowledged automatically.
     check(
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C2",
         "",

@@ -101,7 +101,7 @@ fn compat_overrides_of_rules() {
             &["enabled 0"],
         ),
         (
-            "defined anew",
+            "defined again",
             rule_with("evt.type = close", "enabled: false") + &rule("proc.name = cat").replace("INFO", "WARNING"),
             &["enabled 1", "cond => proc.name = cat", "/ Warning"],
         ),

@@ -83,7 +83,7 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
 }
 
 #[test]
-fn survivor_goes_on_alone_and_late_ones_are_turned_away() {
+fn recovered_cluster_rejects_previous_members() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;
@@ -115,17 +115,17 @@ fn survivor_goes_on_alone_and_late_ones_are_turned_away() {
 }
 
 #[test]
-fn nobody_recovers_a_cluster_that_lives_or_may_live() {
+fn cluster_that_may_have_a_quorum_is_not_recovered() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;
         bench.stop(1).await;
-        let error = refusal_to_recover(&bench, "still has a quorum with this node").await;
+        let error = recovery_error(&bench, "still has a quorum with this node").await;
         assert!(error.contains("node 2 (aggregator-2 at ") && error.contains("node 3 ("), "{error}");
         for id in [2, 3] {
             bench.stop(id).await;
         }
-        let error = refusal_to_recover(&bench, "continue as a second").await;
+        let error = recovery_error(&bench, "continue as a second").await;
         assert!(error.ends_with("--lost-members 2,3"), "{error}");
         bench.start_all().await;
     });
@@ -133,7 +133,7 @@ fn nobody_recovers_a_cluster_that_lives_or_may_live() {
 
 /// Returns the error with this reason. Until the last task of a stopped node has ended, recovery fails because the
 /// folder is locked.
-async fn refusal_to_recover(bench: &Bench, reason: &str) -> String {
+async fn recovery_error(bench: &Bench, reason: &str) -> String {
     let mut error = String::new();
     for _ in 0..400 {
         error = bench.try_recover(1, &[], false).await.unwrap_err().to_string();
@@ -176,7 +176,7 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
 
 /// Only the operator can keep the old quorum from starting, so agents must be able to distinguish the two clusters.
 #[test]
-fn late_majority_goes_on_until_it_meets_the_successor_and_agents_can_tell_them_apart() {
+fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;
