@@ -11,7 +11,7 @@ use tiercel_proto::mtls::Role;
 /// The stream never ends. `TIERCEL_SCHEMATHESIS` adds options, such as `--max-examples 500 --seed 7`.
 const OPTIONS: &str = "--checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance \
     --phases fuzzing --max-examples 10 --seed 1 --suppress-health-check all --request-timeout 60 --no-shrink \
-    --exclude-path /api/v1/stream";
+    --warnings off --exclude-path /api/v1/stream";
 
 #[test]
 fn responses_match_the_document_and_are_no_server_errors() {

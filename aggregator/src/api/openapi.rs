@@ -1,8 +1,9 @@
 //! The OpenAPI document.
 
-use schemars::Schema;
+use actix_web::http::Method;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
+use schemars::{Schema, json_schema};
 use serde_json::{Map, Value, json};
 
 use super::auth::Permission;
@@ -21,6 +22,10 @@ pub(super) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Value {
     for endpoint in endpoints {
         let mut operation = Operation::default();
         (endpoint.describe)(&mut operation, &mut requests, &mut responses);
+        if endpoint.method == Method::POST {
+            // A form of another web page cannot send JSON, so every POST needs it.
+            operation.body.get_or_insert_with(|| json_schema!({"type": "object"}));
+        }
         let path = endpoint.path.replace(":.+", "");
         let methods = paths.entry(format!("{prefix}{path}")).or_insert_with(|| json!({}));
         let description = if endpoint.permission == Permission::Public {
