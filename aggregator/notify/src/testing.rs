@@ -13,6 +13,7 @@ use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use serde_json::Value;
 use tempfile::TempDir;
 use tiercel_config::{Document, Section};
+use tiercel_http_client::{HttpOptions, RequestError, read_text};
 
 use crate::options::Kind;
 use crate::presets::{self, Preset};
@@ -24,9 +25,7 @@ pub(crate) struct Server(Child);
 impl Server {
     /// Starts a program and waits until it accepts connections. Without the program, prints why the test is skipped.
     pub(crate) fn start(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>, port: u16) -> Option<Self> {
-        let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(program);
-        let path = if installed.exists() { installed } else { program.into() };
-        let spawned = Command::new(path).args(args).stdin(Stdio::null()).spawn();
+        let spawned = command(program).args(args).stdin(Stdio::null()).spawn();
         let Ok(child) = spawned else {
             println!("SKIPPED: {program} is not installed; `dev/setup.sh test` installs it");
             return None;
@@ -50,6 +49,12 @@ impl Drop for Server {
     }
 }
 
+/// Returns the command for a program of `dev/setup.sh` or of the system.
+pub(crate) fn command(program: &str) -> Command {
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(program);
+    Command::new(if installed.exists() { installed } else { program.into() })
+}
+
 /// Serves HTTP on this port, or on a free one if it is 0, and returns the URL.
 pub(crate) fn serve<R>(port: u16, respond: R) -> String
 where
@@ -65,6 +70,12 @@ where
     let url = format!("http://{}", server.addrs()[0]);
     actix_web::rt::spawn(server.run());
     url
+}
+
+/// Returns the response to a GET request.
+pub(crate) async fn get(url: String) -> Result<String, RequestError> {
+    let client = HttpOptions { url: Some(url.clone()), ..HttpOptions::default() }.client(&[]).unwrap();
+    read_text(client.send(client.get(url.parse().unwrap())).await?).await
 }
 
 /// Returns a port that no other program uses.
@@ -108,12 +119,16 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
 
 /// Builds an archive from its options.
 pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
-    let text = format!("- {{name: test, mode: archive, {kind}: {{{options}}}}}");
+    receivers(&format!("mode: archive, {kind}: {{{options}}}")).archive("test").unwrap().clone()
+}
+
+/// Builds a receiver with the name `test` from the other keys of its entry.
+pub(crate) fn receivers(entry: &str) -> Receivers {
+    let text = format!("- {{name: test, {entry}}}");
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
     let (receivers, _) = registry::build(&mut document, &entries, None);
-    let receivers = document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}"));
-    receivers.archives().next().unwrap().1.clone()
+    document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}"))
 }
 
 /// Builds an archive from its options in JSON.

@@ -20,11 +20,11 @@ use super::auth::{Principal, Sender};
 use super::endpoint::{Describe, Operation};
 use super::stream_permits::StreamPermit;
 use super::{Api, ApiError, findings, notes, query, search};
-use crate::history::{Cursor, HistoryAlert, Query};
+use tiercel_history::{Cursor, HistoryAlert, Query};
 use tiercel_notify::fingerprint_text;
 use tiercel_triage::{AgentState, AlertOutcome, FindingStatus, State};
 
-/// How often a stream checks for news. The history is written as often.
+/// How often a stream checks for new events. The history is written as often.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the status is computed.

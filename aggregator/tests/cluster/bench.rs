@@ -9,11 +9,11 @@ use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 use tiercel_aggregator::config::Config;
 use tiercel_aggregator::dispatch::{self, Dispatch, archives};
-use tiercel_aggregator::history::{History, Retention};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator::shared_config::{CurrentConfig, SharedConfig};
 use tiercel_aggregator::{agents, config_sync};
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request, Validity};
+use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_proto::mtls::{ClientRole, Credentials, Role, TlsFiles};
@@ -209,8 +209,8 @@ impl Bench {
         let name = format!("aggregator-{expected}");
         let member = new_member();
         let Member { raft, ingest, .. } = member.clone();
-        let invite = Operation::Add { name: name.clone(), raft, ingest };
-        let token = self.node(through).cluster.operate(&ada(), invite).await.unwrap().token.unwrap();
+        let add = Operation::Add { name: name.clone(), raft, ingest };
+        let token = self.node(through).cluster.operate(&ada(), add).await.unwrap().token.unwrap();
         assert_eq!(token.node, expected, "ids go up and are never given twice");
         let node =
             tiercel_raft::join(&self.data(expected), &token, &self.credentials(Role::Aggregator, &name)).await.unwrap();
