@@ -10,26 +10,7 @@ use tiercel_detection::event::Text;
 use tiercel_detection::{Alert, Fingerprint, Priority};
 use tiercel_proto::{AlertId, ConvertError, v1};
 
-use super::{Inhibition, UnixMillis};
-
-/// Priority as a serialisable number, equal to the syslog severity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "u8", into = "u8")]
-pub struct Severity(pub Priority);
-
-impl TryFrom<u8> for Severity {
-    type Error = String;
-
-    fn try_from(number: u8) -> Result<Self, String> {
-        Priority::from_number(number).map(Self).ok_or_else(|| format!("priority {number} is not 0 to 7"))
-    }
-}
-
-impl From<Severity> for u8 {
-    fn from(severity: Severity) -> Self {
-        severity.0.number()
-    }
-}
+use super::UnixMillis;
 
 /// Who delivered an alert to the cluster, as the cluster itself knows it. The alert can claim anything.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -78,7 +59,7 @@ pub struct StoredAlert {
     /// Name of the rule.
     pub rule: Text,
     /// Priority of the rule.
-    pub severity: Severity,
+    pub priority: Priority,
     /// Name of the node where the event happened.
     pub hostname: Text,
     /// Who sent it.
@@ -145,12 +126,33 @@ pub(super) struct PendingFinding {
     pub(super) alert: StoredAlert,
 }
 
+/// The result of one inhibition rule for an alert. The leader computes it, as it does for routes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inhibition {
+    /// Hash of the rule and the values of its `equal` labels.
+    pub key: u128,
+    /// How long the alert inhibits targets, if it is a source.
+    pub source_for_ms: Option<u64>,
+    /// Whether the alert is suppressed while a source is active.
+    pub is_target: bool,
+}
+
+/// A finding without its alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OtherFinding {
+    pub(super) spread_key: u128,
+    pub(super) rule: Text,
+    pub(super) priority: Priority,
+    pub(super) hostname: Text,
+    pub(super) resource: Text,
+}
+
 impl PendingFinding {
     /// Replaces the alert by a later one of the same finding, unless that has a lower priority, and counts the other one
     /// as suppressed.
     pub(super) fn renew(&mut self, later: Self) {
         let suppressed = self.suppressed + 1 + later.suppressed;
-        if later.alert.severity <= self.alert.severity {
+        if later.alert.priority <= self.alert.priority {
             *self = later;
         }
         self.suppressed = suppressed;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_detection::event::Text;
 
-use super::outbox::{DeliveryState, PendingContent, Row};
-use super::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
+use crate::outbox::{DeliveryState, PendingContent, Row};
+use crate::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
 
 /// Limit for messages: enough for weeks of a team that reads each of them. Beyond it the oldest one is evicted, and is not
 /// updated any more.
@@ -147,7 +147,7 @@ impl State {
     pub(super) fn is_update(&self, content: &PendingContent, message: &SentMessage) -> bool {
         let is_continued = |finding: &PendingFinding| {
             !message.is_closed
-                && finding.alert.severity >= message.finding.alert.severity
+                && finding.alert.priority >= message.finding.alert.priority
                 && self.now.since_ms(message.sent_at) < REPEATED_MS
         };
         matches!(content, PendingContent::Update(_)) || content.finding().is_some_and(is_continued)
