@@ -23,7 +23,7 @@ use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
 use crate::outputs::Outputs;
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
-use crate::self_protection::{FileWatch, Monitor, MonitorOptions, privileges};
+use crate::self_protection::{FileWatch, Monitor, MonitorOptions, privileges, seccomp};
 use crate::shutdown::{self, Failure, GRACE_PERIOD, ShutdownReport, ShutdownSignal, Stop};
 use crate::status::{self, Check, PROGRESS_TIMEOUT, Progress, Readiness, Server, Status};
 use crate::uplink::{self, ConnectionState, Fallback, SpoolOptions, UplinkHandle, UplinkMetrics};
@@ -79,6 +79,7 @@ impl Supervision {
 
 async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> anyhow::Result<()> {
     let started = Instant::now();
+    let starts_programs = config.starts_programs();
     let state_directory = config.state_directory();
     let (mut shutdown_signal, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
     let metrics = metrics::install().context("failed to install the metrics recorder")?;
@@ -158,6 +159,7 @@ async fn run_stages(config: Config, file: Option<&Path>, files: FileWatch) -> an
         captures_environment,
     };
     reloader.start()?;
+    seccomp::restrict(starts_programs);
     let status = Status {
         readiness: supervision.readiness,
         metrics,

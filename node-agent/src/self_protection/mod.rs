@@ -9,6 +9,7 @@ mod offending_process;
 pub mod privileges;
 mod repair;
 mod run_marker;
+pub mod seccomp;
 
 pub use file_watch::FileWatch;
 pub use monitor::{Monitor, MonitorOptions};
