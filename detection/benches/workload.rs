@@ -112,6 +112,7 @@ fn event(kind: EventKind, process: Arc<Process>, result: i64) -> Event {
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        path_aliases: Vec::new(),
         details: None,
     }
 }

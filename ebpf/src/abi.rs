@@ -211,8 +211,20 @@ structures! {
         remote_address: [u8; 16],
     }
 
+    /// The descriptors of a process.
+    Descriptors = "descriptors", 368 bytes {
+        /// The standard streams that are files.
+        files: [FileObject; 3],
+        /// The standard streams that are sockets.
+        sockets: [SocketObject; 3],
+        /// Number of open descriptors.
+        count: u32,
+        /// 1 if present.
+        present: u32,
+    }
+
     /// A successful or failed execution of a program.
-    ExecRecord = "exec_record", 256 bytes {
+    ExecRecord = "exec_record", 624 bytes {
         /// Header.
         header: RecordHeader,
         /// The task at the end of the call.
@@ -235,6 +247,8 @@ structures! {
         flags: u32,
         /// Padding.
         padding: u32,
+        /// The descriptors of the new program.
+        descriptors: Descriptors,
     }
 
     /// Creation of a process or thread.
@@ -266,7 +280,7 @@ structures! {
     }
 
     /// A call of the open family.
-    OpenRecord = "open_record", 128 bytes {
+    OpenRecord = "open_record", 136 bytes {
         /// Header.
         header: RecordHeader,
         /// The given path.
@@ -281,6 +295,10 @@ structures! {
         created: u32,
         /// The opened file.
         file: FileObject,
+        /// Another path of the file, as names from the leaf to the root.
+        origin: Span,
+        /// 1 if another thread may have replaced the descriptor before `file` was read.
+        uncertain: u32,
     }
 
     /// A socket call.
@@ -320,7 +338,7 @@ structures! {
     }
 
     /// Duplication of a descriptor.
-    DupRecord = "dup_record", 224 bytes {
+    DupRecord = "dup_record", 592 bytes {
         /// Header.
         header: RecordHeader,
         /// Arguments.
@@ -329,6 +347,8 @@ structures! {
         file: FileObject,
         /// The socket of the new descriptor.
         socket: SocketObject,
+        /// The descriptors after the call, see [`PLAN_DESCRIPTORS`].
+        descriptors: Descriptors,
     }
 
     /// A call with numeric arguments.
@@ -609,6 +629,10 @@ pub const PLAN_JOINS_HOST: u8 = 32;
 
 /// [`CallPlan::flags`]: the call connects the socket of its descriptor.
 pub const PLAN_CONNECTS: u8 = 64;
+
+/// [`CallPlan::flags`]: if the call replaces a standard stream, it is not filtered, and its record contains the
+/// descriptors.
+pub const PLAN_DESCRIPTORS: u8 = 128;
 
 /// The call has no such argument.
 pub const ARGUMENT_NONE: i8 = -1;

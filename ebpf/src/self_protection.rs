@@ -78,3 +78,8 @@ pub const OWN_PROGRAM: u32 = 2;
 pub const OWN_MAP: u32 = 3;
 /// [`OwnObject::kind`]: a link, which keeps a program attached.
 pub const OWN_LINK: u32 = 4;
+
+/// Index of the counter of events for which the ring buffer had no space.
+pub const UNREPORTED_DROPPED: u32 = 0;
+/// Index of the counter of events that a process has repeated too often.
+pub const UNREPORTED_REPEATED: u32 = 1;

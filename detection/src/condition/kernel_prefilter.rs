@@ -89,6 +89,9 @@ fn of_comparison(kind: EventKind, field: &FieldRef, comparison: &Comparison, neg
             of_access(kind, field.id, holds(&Value::Bool(true)), holds(&Value::Bool(false)))
         }
         FieldId::FdName if !negated => of_path(PathSubject::Descriptor, comparison),
+        FieldId::FsPathWritten if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) => {
+            of_path(PathSubject::Descriptor, comparison)
+        }
         FieldId::FdNameraw if !negated => of_path(PathSubject::Given, comparison),
         FieldId::FdDirectory if !negated => of_directory(comparison),
         FieldId::FdFilename if !negated => of_file_name(comparison),

@@ -102,6 +102,7 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        path_aliases: Vec::new(),
         details: None,
     }
 }

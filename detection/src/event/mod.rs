@@ -24,7 +24,7 @@ pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
-pub use process::{Capabilities, Container, Mount, Process, ProcessKey, ProcessSummary, User};
+pub use process::{Capabilities, Container, Descriptors, Mount, Process, ProcessKey, ProcessSummary, User};
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
 
@@ -59,6 +59,15 @@ pub enum Trust {
     User,
 }
 
+/// Another form of the paths of a call: normalised, or with symbolic links resolved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PathAlias {
+    /// The path that the call removes or links to.
+    pub old: Option<Text>,
+    /// The path that the call creates or changes.
+    pub new: Option<Text>,
+}
+
 /// One operation of a process.
 #[derive(Debug, Clone)]
 pub struct Event {
@@ -88,6 +97,8 @@ pub struct Event {
     pub parameters: Parameters,
     /// The descriptor that the event created or used (`fd.*`).
     pub fd: Option<FileDescriptor>,
+    /// Other forms of the paths of a call that changes files by name. Rules are evaluated for each.
+    pub path_aliases: Vec<PathAlias>,
     /// Position in the event stream, and access to the host.
     pub context: EventContext,
     /// Further data, only from Falco captures.

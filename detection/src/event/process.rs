@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Text, Timestamp};
+use super::{FdKind, Text, Timestamp};
 
 /// Identity of a process until the host reboots: PIDs are reused, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
@@ -43,6 +43,15 @@ pub struct Capabilities {
     pub effective: u64,
     /// Inheritable set.
     pub inheritable: u64,
+}
+
+/// The descriptors of a process at one moment.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Descriptors {
+    /// Type and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...); `None` for a closed one.
+    pub standard: [Option<(FdKind, Text)>; 3],
+    /// Number of open descriptors.
+    pub count: u32,
 }
 
 /// A mount of a container, as reported by its runtime.
@@ -210,6 +219,10 @@ pub struct Process {
     pub exe_lower_layer: bool,
     /// Whether the executable was anonymous memory created by memfd_create.
     pub exe_from_memfd: bool,
+    /// Whether the executable had no name in a file system at execve.
+    pub exe_deleted: bool,
+    /// Its descriptors after its last exec or duplication of a standard stream; `None` if neither was captured.
+    pub descriptors: Option<Arc<Descriptors>>,
     /// Whether it has capabilities that no executable or system call can have granted.
     pub unexplained_privileges: bool,
     /// Time of the clone (`proc.pid.ts`); zero if unknown.

@@ -226,6 +226,16 @@ impl FieldRef {
 }
 
 impl FieldId {
+    /// Returns whether the field is the path that a call has written, removed or linked to.
+    pub fn is_changed_path(self) -> bool {
+        matches!(self, Self::FsPathWritten | Self::FsPathRemoved | Self::FsPathLinked)
+    }
+
+    /// Returns whether the field describes the standard streams of the process.
+    pub fn is_about_streams(self) -> bool {
+        self == Self::FdTypes || self.field().name.starts_with("proc.std")
+    }
+
     /// Returns the row of the field in the catalogue.
     pub fn field(self) -> &'static Field {
         &catalogue::ROWS[self as usize]

@@ -7,7 +7,8 @@ use super::{ArgumentRule, Class, Field, FieldFlags, FieldId};
 const INTRODUCTION: &str = "# Fields
 
 Fields for conditions and outputs of rules. If an event does not have a field, every comparison with it is false, and
-therefore true after `not`. In outputs a missing field is printed as `<NA>`.
+therefore true after `not`. In outputs a missing field is printed as `<NA>`. A field describes the moment of the
+event, unless its mark or description says otherwise.
 
 `[N]` requires an index or a key in brackets, `[N]?` accepts one. Marks: *list* has several values; *condition only*;
 *output only*; *suggested* is included in every output; *read on demand* is read from the host when a rule or an output

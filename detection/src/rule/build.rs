@@ -391,7 +391,7 @@ fn depends_on_name(field: &FieldRef) -> bool {
             | FieldId::FdContainername
             | FieldId::FdContainerdirectory
             | FieldId::EvtArg
-    )
+    ) || field.id.is_changed_path()
 }
 
 /// Collects the absolute paths in a condition.

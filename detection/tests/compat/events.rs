@@ -46,6 +46,7 @@ fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterV
         parameters,
         fd: None,
         context: EventContext::default(),
+        path_aliases: Vec::new(),
         details: Some(Box::new(CaptureDetails { fd_kinds: vec![FdKind::File], ..CaptureDetails::default() })),
     }
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Successful and failed executions of programs. */
-#include "task.h"
+#include "descriptors.h"
 
 #define EXECVE 59
 #define CAP_DAC_OVERRIDE 1
@@ -144,6 +144,7 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 	if (is_privileged(binprm, record))
 		record->flags |= EXEC_PRIVILEGED;
 	record->cwd = span_of(append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
+	fill_descriptors(scratch);
 	emit(sizeof(*record), CLASS_CRITICAL);
 	return 0;
 }

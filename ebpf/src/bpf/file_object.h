@@ -16,63 +16,80 @@ static __always_inline u64 user_device(u32 device)
 	return (minor & 0xff) | (major << 8) | ((u64)(minor & ~0xffU) << 12);
 }
 
-/* Appends the identity of the file in the overlay's layer: it can have other names outside the overlay. */
-static __always_inline struct span append_identity(struct scratch *scratch, struct inode *inode)
+/* Returns whether the file is open for writing only. */
+static __always_inline bool only_writes(struct file *file)
 {
-	u32 start = scratch->tail_bytes;
-	struct file_identity identity = {};
-
-	if (!inode || start > TAIL_START_MAX)
-		return span_of(0);
-	identity.device = user_device(BPF_CORE_READ(inode, i_sb, s_dev));
-	identity.inode = BPF_CORE_READ(inode, i_ino);
-	__builtin_memcpy(&scratch->bytes[FIXED_BYTES_MAX + start], &identity, sizeof(identity));
-	scratch->tail_bytes = start + sizeof(identity);
-	return span_of(span_value(start, sizeof(identity), false));
+	return file && (BPF_CORE_READ(file, f_mode) & (FMODE_READ | FMODE_WRITE)) == FMODE_WRITE;
 }
 
-static __always_inline void fill_layer(struct file_object *out, struct scratch *scratch, struct inode *inode)
+/*
+ * Appends the identity of the file in the overlay's layer: it can have other names outside the overlay. Adds the layer
+ * to `path_flags`. The kernel stacks at most two overlays.
+ */
+__noinline u32 append_layer(u64 inode_address, u32 writes)
 {
-	struct inode *upper = upper_inode(inode);
+	struct scratch *scratch = scratch_of_cpu();
+	struct layers layers = {};
+	struct super_block *super;
+	struct inode *inode;
 
-	out->flags |= upper ? FILE_UPPER_LAYER : FILE_LOWER_LAYER;
-	out->layer = append_identity(scratch, upper ? upper : lower_inode(inode));
+	if (!scratch)
+		return 0;
+	read_layers(&layers, (void *)inode_address);
+	scratch->path_flags |= layer_flag(&layers);
+	inode = layer_inode(&layers, writes);
+	super = BPF_CORE_READ(inode, i_sb);
+	if (BPF_CORE_READ(super, s_magic) == OVERLAYFS_MAGIC) {
+		read_layers(&layers, inode);
+		inode = layer_inode(&layers, writes);
+		super = BPF_CORE_READ(inode, i_sb);
+	}
+	if (!super)
+		return 0;
+	scratch->in_layer.device = user_device(BPF_CORE_READ(super, s_dev));
+	scratch->in_layer.inode = BPF_CORE_READ(inode, i_ino);
+	return append_kernel_bytes(&scratch->in_layer, sizeof(scratch->in_layer));
 }
 
-static __always_inline void fill_file(struct file_object *out, const struct path *path, struct inode *inode)
+/* `file` is null for a directory that is not open. */
+static __always_inline void fill_file(struct file_object *out, const struct path *path, struct inode *inode,
+				      struct file *file)
 {
 	struct scratch *scratch = scratch_of_cpu();
 	struct super_block *super;
 	struct path place = {};
-	struct head head = {};
+	struct head *head;
 	unsigned long magic;
 
 	if (!scratch || !inode)
 		return;
-	bpf_probe_read_kernel(&head, sizeof(head), inode);
+	head = &scratch->head;
+	bpf_probe_read_kernel(head, sizeof(*head), inode);
 	bpf_probe_read_kernel(&place, sizeof(place), path);
-	super = HEAD_MEMBER(&head, inode, struct inode, i_sb);
+	super = HEAD_MEMBER(head, inode, struct inode, i_sb);
 	magic = BPF_CORE_READ(super, s_magic);
 	out->device = user_device(BPF_CORE_READ(super, s_dev));
-	out->inode = HEAD_MEMBER(&head, inode, struct inode, i_ino);
-	out->links = HEAD_MEMBER(&head, inode, struct inode, i_nlink);
-	out->mode = HEAD_MEMBER(&head, inode, struct inode, i_mode);
+	out->inode = HEAD_MEMBER(head, inode, struct inode, i_ino);
+	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
+	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
 	out->path = span_of(append_path((u64)place.dentry, (u64)place.mnt));
-	out->flags = FILE_PRESENT | scratch->path_flags;
 	if (magic == OVERLAYFS_MAGIC)
-		fill_layer(out, scratch, inode);
+		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
+	out->flags = FILE_PRESENT | scratch->path_flags;
+	scratch->super = super;
+	scratch->mount = place.mnt;
 }
 
 static __always_inline void fill_open_file(struct file_object *out, struct file *file)
 {
-	fill_file(out, &file->f_path, BPF_CORE_READ(file, f_inode));
+	fill_file(out, &file->f_path, BPF_CORE_READ(file, f_inode), file);
 }
 
 /* A current directory or root directory. */
 static __always_inline void fill_directory(struct file_object *out, const struct path *path)
 {
-	fill_file(out, path, BPF_CORE_READ(path, dentry, d_inode));
+	fill_file(out, path, BPF_CORE_READ(path, dentry, d_inode), NULL);
 }
 
 static __always_inline bool is_socket(struct file *file)

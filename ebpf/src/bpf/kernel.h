@@ -40,6 +40,14 @@ struct hlist_bl_node {
 	struct hlist_bl_node **pprev;
 };
 
+struct hlist_node {
+	struct hlist_node *next;
+};
+
+struct hlist_head {
+	struct hlist_node *first;
+};
+
 struct qstr {
 	const unsigned char *name;
 };
@@ -47,6 +55,7 @@ struct qstr {
 struct super_block {
 	u32 s_dev;
 	unsigned long s_magic;
+	struct dentry *s_root;
 };
 
 typedef struct {
@@ -69,6 +78,7 @@ struct inode {
 	struct super_block *i_sb;
 	unsigned long i_ino;
 	unsigned int i_nlink;
+	struct hlist_head i_dentry;
 	void *i_private;
 	/* since 6.11 */
 	s64 i_mtime_sec;
@@ -94,34 +104,23 @@ struct dentry {
 	struct dentry *d_parent;
 	struct qstr d_name;
 	struct inode *d_inode;
+	struct hlist_node d_alias;
 };
 
-struct ovl_path {
-	struct dentry *dentry;
-};
-
-struct ovl_entry {
-	struct ovl_path __lowerstack[1];
+struct dentry___named_union {
+	union {
+		struct hlist_node d_alias;
+	} d_u;
 };
 
 struct ovl_inode {
 	struct inode vfs_inode;
 	struct dentry *__upperdentry;
-	struct ovl_entry *oe;
-};
-
-/* 5.19 to 6.4 */
-struct ovl_inode___path {
-	struct ovl_path lowerpath;
-};
-
-/* up to 5.18 */
-struct ovl_inode___inode {
-	struct inode *lower;
 };
 
 struct vfsmount {
 	struct dentry *mnt_root;
+	struct super_block *mnt_sb;
 };
 
 struct mount {
@@ -135,20 +134,41 @@ struct path {
 	struct dentry *dentry;
 };
 
+typedef struct {
+	int counter;
+} atomic_t;
+
+typedef struct {
+	s64 counter;
+} atomic64_t;
+
+typedef struct {
+	atomic64_t refcnt;
+} file_ref_t;
+
 struct file {
 	struct path f_path;
 	struct inode *f_inode;
 	const struct file_operations *f_op;
 	unsigned int f_mode;
 	void *private_data;
+	/* The number of references minus 1. */
+	file_ref_t f_ref;
+};
+
+/* up to 6.12 */
+struct file___counted {
+	atomic64_t f_count;
 };
 
 struct fdtable {
 	unsigned int max_fds;
 	struct file **fd;
+	unsigned long *open_fds;
 };
 
 struct files_struct {
+	atomic_t count;
 	struct fdtable *fdt;
 };
 
@@ -226,10 +246,6 @@ struct tty_struct {
 	struct tty_driver *driver;
 	int index;
 };
-
-typedef struct {
-	int counter;
-} atomic_t;
 
 struct signal_struct {
 	atomic_t live;
@@ -561,6 +577,8 @@ struct io_async_msghdr {
 #define PIDTYPE_SID 3
 
 #define AT_FDCWD -100
+#define FMODE_READ 1
+#define FMODE_WRITE 2
 #define S_IFMT 0170000
 #define S_ISUID 04000
 #define S_ISGID 02000

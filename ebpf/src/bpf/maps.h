@@ -80,6 +80,8 @@ enum filter {
 #define PLAN_JOINS_HOST 32
 /* The call connects the socket of its descriptor. */
 #define PLAN_CONNECTS 64
+/* If the call replaces a standard stream, it is not filtered, and its record contains the descriptors. */
+#define PLAN_DESCRIPTORS 128
 
 /* How a system call is recorded: the positions of its arguments. */
 struct call_plan {
@@ -213,7 +215,7 @@ struct {
 } cgroup_accounts SEC(".maps");
 
 /* Maximum size of the fixed part of a record. */
-#define FIXED_BYTES_MAX 512
+#define FIXED_BYTES_MAX 640
 /* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
 #define TEXT_BYTES_MAX 4096
 /* Maximum start of a text. exec has six texts: file name, path, current directory, arguments, environment, cgroup. */
@@ -280,10 +282,14 @@ struct scratch {
 	/* FILE_* flags of the path that was appended last. */
 	u32 path_flags;
 	/*
-	 * A path component. Not on the stack, because kernels before 6.13 limit the stack of all nested calls to 512
-	 * bytes.
+	 * A dentry or an inode. Not on the stack, because kernels before 6.13 limit the stack of all nested calls to
+	 * 512 bytes.
 	 */
-	struct head dentry;
+	struct head head;
+	/* Of the file that was stored last: its file system, its mount, and for an overlay the file in its layer. */
+	struct super_block *super;
+	struct vfsmount *mount;
+	struct file_identity in_layer;
 	/* Uses no memory. Compilers emit BTF only for types that a map refers to, and a test compares these types. */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* The open family: the given path and the file that was opened. */
-#include "path_filter.h"
+#include "origin.h"
+#include "reserve.h"
 
 struct user_open_how {
 	u64 flags;
@@ -28,6 +29,21 @@ static __always_inline void fill_open_flags(struct open_record *record, struct s
 	record->mode = how.mode;
 }
 
+static __always_inline bool shares_descriptors(void)
+{
+	if (TASK_IS_TYPED)
+		return bpf_get_current_task_btf()->files->count.counter > 1;
+	return BPF_CORE_READ(current_task(), files, count.counter) > 1;
+}
+
+/* A new file has one reference. One that another thread has put in its place has more, one that it has closed none. */
+static __always_inline bool has_one_reference(struct file *file)
+{
+	if (bpf_core_field_exists(file->f_ref))
+		return BPF_CORE_READ(file, f_ref.refcnt.counter) == 0;
+	return BPF_CORE_READ((struct file___counted *)file, f_count.counter) == 1;
+}
+
 __noinline int record_open(void)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -36,16 +52,23 @@ __noinline int record_open(void)
 
 	if (!scratch)
 		return 0;
+	/* First, so that other threads have little time to replace the descriptor. */
+	file = file_made(scratch);
 	record = START_RECORD(open_record, scratch);
 	fill_call_header(&record->header, scratch, RECORD_OPEN);
 	fill_first_path(&record->path, scratch);
 	fill_open_flags(record, scratch);
-	file = file_made(scratch);
 	if (file) {
 		fill_open_file(&record->file, file);
 		record->created = !!(BPF_CORE_READ(file, f_mode) & FMODE_CREATED);
+		if (may_have_origin(scratch, &record->file))
+			record->origin = span_of(append_origin((u64)file));
+		record->uncertain = shares_descriptors() && !has_one_reference(file);
 	}
 	if (is_filtered_by_path(scratch, record))
 		return 0;
+	/* Below the level at which the rate limit of the cgroup starts, because other CPUs write meanwhile. */
+	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))
+		return emit(sizeof(*record), reserved_class((u64)file));
 	return emit(sizeof(*record), scratch->call.plan.class);
 }

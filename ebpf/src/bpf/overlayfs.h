@@ -2,42 +2,74 @@
 /* The file in a layer that an overlay file refers to. */
 #pragma once
 
-#include "kernel.h"
+#include "records.h"
 
 #define OVERLAYFS_MAGIC 0x794c7630
+/* OVL_MAX_STACK */
+#define LAYERS_MAX 500
 
-/* Returns the inode in the upper layer, or null if the file is in a lower layer. */
-static __always_inline struct inode *upper_inode(struct inode *inode)
+/*
+ * The members of `struct ovl_inode` from `__upperdentry` on. Most distributions build overlayfs as a module, whose
+ * types the loader does not know, so the layouts are told apart by their values.
+ */
+struct layers {
+	struct dentry *upper;
+	/* Up to 5.18 the inode, up to 6.4 the layer and the dentry, since then a `struct lower_stack`. */
+	void *lower[2];
+};
+
+/* `struct ovl_entry` */
+struct lower_stack {
+	u64 count;
+	struct {
+		void *layer;
+		struct dentry *dentry;
+	} paths[];
+};
+
+static __always_inline void read_layers(struct layers *out, struct inode *inode)
 {
 	u64 upper_at = (u64)inode;
-	struct dentry *upper = NULL;
 
 	if (bpf_core_type_exists(struct ovl_inode))
 		upper_at += bpf_core_field_offset(struct ovl_inode, __upperdentry) -
 			    bpf_core_field_offset(struct ovl_inode, vfs_inode);
-	else /* overlayfs is a module without BTF here: since 4.13 the member follows the inode */
+	else /* Since 4.13 the member follows the inode. */
 		upper_at += bpf_core_type_size(struct inode);
-	bpf_probe_read_kernel(&upper, sizeof(upper), (void *)upper_at);
-	return upper ? BPF_CORE_READ(upper, d_inode) : NULL;
+	bpf_probe_read_kernel(out, sizeof(*out), (void *)upper_at);
 }
 
-/* Returns the inode in the lower layer, or null if overlayfs is a module without BTF. */
-static __always_inline struct inode *lower_inode(struct inode *inode)
+/* Returns the inode with the data in the lower layers, or null if there is none. */
+static __always_inline struct inode *lower_inode(const struct layers *layers)
 {
-	struct ovl_inode *overlay;
-	struct ovl_inode___path *by_path;
-	struct ovl_inode___inode *by_inode;
+	struct lower_stack *stack = layers->lower[0];
+	struct dentry *dentry = layers->lower[1];
+	u64 first = 0;
 
-	if (!bpf_core_type_exists(struct ovl_inode))
+	if (!stack || bpf_probe_read_kernel(&first, sizeof(first), stack) || !first)
 		return NULL;
-	overlay = (void *)inode - bpf_core_field_offset(struct ovl_inode, vfs_inode);
-	by_path = (void *)overlay;
-	by_inode = (void *)overlay;
-	if (bpf_core_field_exists(overlay->oe))
-		return BPF_CORE_READ(overlay, oe, __lowerstack[0].dentry, d_inode);
-	if (bpf_core_field_exists(by_path->lowerpath))
-		return BPF_CORE_READ(by_path, lowerpath.dentry, d_inode);
-	if (bpf_core_field_exists(by_inode->lower))
-		return BPF_CORE_READ(by_inode, lower);
-	return NULL;
+	/* A stack starts with a small number, a layer with a kernel address, an inode with its mode. */
+	if (first <= LAYERS_MAX)
+		bpf_probe_read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
+	else if (first >> 56 != 0xff)
+		return layers->lower[0];
+	return BPF_CORE_READ(dentry, d_inode);
+}
+
+/*
+ * Returns the inode that an overlay file stands for. chmod, rename and link copy a file to the upper layer: a process
+ * that reads the copy still gets the content of the lower file, but one that writes does not change it.
+ */
+static __always_inline struct inode *layer_inode(const struct layers *layers, bool writes)
+{
+	struct inode *lower = writes ? NULL : lower_inode(layers);
+	struct dentry *upper = layers->upper;
+
+	return lower ? lower : BPF_CORE_READ(upper, d_inode);
+}
+
+/* Returns FILE_UPPER_LAYER or FILE_LOWER_LAYER. */
+static __always_inline u32 layer_flag(const struct layers *layers)
+{
+	return layers->upper ? FILE_UPPER_LAYER : FILE_LOWER_LAYER;
 }

@@ -32,10 +32,13 @@ struct {
 	__type(value, struct path_trigrams);
 } path_trigrams SEC(".maps");
 
-/* Files that rules name. They can be opened by any other name. */
+/*
+ * Files that rules name. They can be opened by any other name. Entries with device 0 are hashes of the paths in rules,
+ * which also apply to containers and to new files.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 2048);
+	__uint(max_entries, 4096);
 	__type(key, struct file_identity);
 	__type(value, u8);
 } named_files SEC(".maps");
@@ -63,21 +66,22 @@ __noinline int alternatives_of_path(u32 trigrams, u32 path)
 	return (last & 0xff) == '/' ? found | PATH_IS_UNCLEAN : found;
 }
 
-static __always_inline bool is_named(const struct file_object *file)
+static __always_inline bool is_named(struct scratch *scratch, const struct file_object *file)
 {
 	struct file_identity identity = { .device = file->device, .inode = file->inode };
 
-	return bpf_map_lookup_elem(&named_files, &identity);
+	return bpf_map_lookup_elem(&named_files, &identity) ||
+	       (file->layer.length && bpf_map_lookup_elem(&named_files, &scratch->in_layer));
 }
 
 /*
  * Returns whether user space may know the file by further names, besides the given path and the path from the kernel.
  */
-static __always_inline bool may_have_other_names(const struct file_object *file)
+static __always_inline bool may_have_other_names(struct scratch *scratch, const struct file_object *file)
 {
-	if (file->flags & (FILE_ROOTLESS | FILE_UPPER_LAYER | FILE_LOWER_LAYER))
+	if (file->flags & FILE_ROOTLESS)
 		return true;
-	return ((file->mode & S_IFMT) == S_IFREG && file->links > 1) || is_named(file);
+	return ((file->mode & S_IFMT) == S_IFREG && file->links > 1) || is_named(scratch, file);
 }
 
 /* Returns whether no rule can match the names of the opened file, and counts the event as filtered. */
@@ -95,7 +99,9 @@ static __always_inline bool is_filtered_by_path(struct scratch *scratch, const s
 	if (given & (left | PATH_IS_UNCLEAN))
 		return false;
 	if (record->file.flags & FILE_PRESENT) {
-		if (may_have_other_names(&record->file))
+		if (record->uncertain || may_have_other_names(scratch, &record->file))
+			return false;
+		if (record->origin.length && left & alternatives_of_path(filter->trigrams, span_number(record->origin)))
 			return false;
 		if (left & alternatives_of_path(filter->trigrams, span_number(record->file.path)))
 			return false;

@@ -11,9 +11,12 @@
 
 static __always_inline u32 layer_of(struct inode *inode)
 {
+	struct layers layers = {};
+
 	if (BPF_CORE_READ(inode, i_sb, s_magic) != OVERLAYFS_MAGIC)
 		return 0;
-	return upper_inode(inode) ? FILE_UPPER_LAYER : FILE_LOWER_LAYER;
+	read_layers(&layers, inode);
+	return layer_flag(&layers);
 }
 
 SEC("iter/task")

@@ -82,6 +82,8 @@ struct task_identity {
 #define FILE_ROOTLESS 4
 #define FILE_UPPER_LAYER 8
 #define FILE_LOWER_LAYER 16
+/* The file is not below the root of its mount: the path starts at the root of its file system. */
+#define FILE_OUTSIDE 32
 
 struct file_object {
 	u64 device;
@@ -132,6 +134,16 @@ struct socket_object {
 	u8 remote_address[16];
 };
 
+#define STANDARD_STREAMS 3
+
+/* The descriptors of a process. Each standard stream is a file, a socket, or closed. */
+struct descriptors {
+	struct file_object files[STANDARD_STREAMS];
+	struct socket_object sockets[STANDARD_STREAMS];
+	u32 count;
+	u32 present;
+};
+
 #define EXEC_WRITABLE 1
 #define EXEC_FROM_MEMFD 2
 /* The file granted privileges: setuid, setgid or capabilities. */
@@ -149,6 +161,7 @@ struct exec_record {
 	struct span cwd;
 	u32 flags;
 	u32 padding;
+	struct descriptors descriptors;
 };
 
 struct fork_record {
@@ -175,6 +188,10 @@ struct open_record {
 	u32 resolve;
 	u32 created;
 	struct file_object file;
+	/* Another path of the file, as names from the leaf to the root. */
+	struct span origin;
+	/* Another thread may have replaced the descriptor before `file` was read. */
+	u32 uncertain;
 };
 
 struct network_record {
@@ -203,6 +220,7 @@ struct dup_record {
 	u64 arguments[6];
 	struct file_object file;
 	struct socket_object socket;
+	struct descriptors descriptors;
 };
 
 struct scalar_record {

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "current.h"
+#include "rate.h"
 #include "text.h"
 
 /*
@@ -113,28 +114,19 @@ static __always_inline struct cgroup_account *account_of_current(void)
 
 /*
  * Returns whether the cgroup has exceeded its rate limit on the nearly full bulk ring, and otherwise charges one record
- * to it. Two CPUs at the same time may both get the last record.
+ * to it.
  */
 static __always_inline bool exceeds_share(void)
 {
 	struct cgroup_account *account;
-	u64 now;
 
 	if (!config_fair_interval_ns || !holds_more(&bulk, config_fair_bytes))
 		return false;
 	account = account_of_current();
-	if (!account)
+	if (!account || !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
 		return false;
-	now = bpf_ktime_get_boot_ns();
-	if (account->used_until_ns > now + config_fair_burst_ns) {
-		__sync_fetch_and_add(&account->rate_limited, 1);
-		return true;
-	}
-	if (account->used_until_ns < now)
-		account->used_until_ns = now + config_fair_interval_ns;
-	else
-		__sync_fetch_and_add(&account->used_until_ns, config_fair_interval_ns);
-	return false;
+	__sync_fetch_and_add(&account->rate_limited, 1);
+	return true;
 }
 
 static __always_inline void count_dropped(struct class_counters *counter, u32 class)

@@ -6,22 +6,52 @@
  * cannot displace its events.
  */
 #include "self_protection.h"
+#include "rate.h"
 #include "registers.h"
 
 const volatile u32 config_agent_pid = 0;
 
+#define RING_BYTES (256 * 1024)
+/* Of the similar events of one process, 32 are reported at once, and then one in a second. */
+#define REPEAT_INTERVAL_NS 1000000000ULL
+#define REPEAT_BURST_NS (32 * REPEAT_INTERVAL_NS)
+
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
-	__uint(max_entries, 256 * 1024);
+	__uint(max_entries, RING_BYTES);
 } tamper_events SEC(".maps");
 
-/* Events dropped because the ring buffer was full. */
+/* Why an event was not reported. */
+enum unreported {
+	/* Its part of the ring buffer was full. */
+	UNREPORTED_DROPPED = 0,
+	/* The process has caused many similar ones. */
+	UNREPORTED_REPEATED = 1,
+	UNREPORTED_COUNT = 2,
+};
+
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 1);
+	__uint(max_entries, UNREPORTED_COUNT);
 	__type(key, u32);
 	__type(value, u64);
-} dropped_events SEC(".maps");
+} unreported_events SEC(".maps");
+
+/* What similar events have in common. */
+struct repeated_event {
+	u32 pid;
+	u32 action;
+	u32 detail;
+	u32 denied;
+};
+
+/* The time until which the rate is used up. An evicted entry starts again. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 1024);
+	__type(key, struct repeated_event);
+	__type(value, u64);
+} event_rates SEC(".maps");
 
 /* Threads, programs, maps and links of the agent. */
 struct {
@@ -116,16 +146,34 @@ static __always_inline struct tamper_event *start_event(u32 action, u32 detail, 
 	return event;
 }
 
+static __always_inline void count_unreported(u32 reason)
+{
+	u64 *count = bpf_map_lookup_elem(&unreported_events, &reason);
+
+	if (count)
+		__sync_fetch_and_add(count, 1);
+}
+
+/* Returns how far an event may fill the ring buffer, so that many minor events leave space for a serious one. */
+static __always_inline u32 share_of(const struct tamper_event *event)
+{
+	u32 command = event->detail;
+
+	if (event->action == TAMPER_BPF &&
+	    (command == BPF_PROG_GET_FD_BY_ID || command == BPF_MAP_GET_FD_BY_ID || command == BPF_LINK_GET_FD_BY_ID))
+		return RING_BYTES / 4;
+	return event->result < 0 ? RING_BYTES / 2 : RING_BYTES;
+}
+
 static __always_inline void report(struct tamper_event *event)
 {
-	u32 zero = 0;
-	u64 *dropped;
+	struct repeated_event key = { event->actor.pid, event->action, event->detail, event->result < 0 };
 
-	if (!bpf_ringbuf_output(&tamper_events, event, sizeof(*event), BPF_RB_FORCE_WAKEUP))
-		return;
-	dropped = bpf_map_lookup_elem(&dropped_events, &zero);
-	if (dropped)
-		__sync_fetch_and_add(dropped, 1);
+	if (key_exceeds_rate(&event_rates, &key, REPEAT_INTERVAL_NS, REPEAT_BURST_NS))
+		count_unreported(UNREPORTED_REPEATED);
+	else if (bpf_ringbuf_query(&tamper_events, BPF_RB_AVAIL_DATA) > share_of(event) ||
+		 bpf_ringbuf_output(&tamper_events, event, sizeof(*event), BPF_RB_FORCE_WAKEUP))
+		count_unreported(UNREPORTED_DROPPED);
 }
 
 #define SIGHUP 1
@@ -282,7 +330,6 @@ static __always_inline bool is_agent(struct pid *pid)
 
 #define O_ACCMODE 3
 #define PROC_SUPER_MAGIC 0x9fa0
-#define FMODE_WRITE 2
 
 /* Returns true for most opens without write access. The kernel used the same registers. */
 static __always_inline bool opens_read_only(struct pt_regs *regs)

@@ -3,6 +3,7 @@
  * Runs at the end of every system call. The first lookup decides whether the call is captured; the rest runs only for
  * captured calls. The saved registers still contain the arguments.
  */
+#include "descriptors.h"
 #include "pending_connect.h"
 #include "registers.h"
 #include "value_filter.h"
@@ -96,7 +97,7 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	scratch->call.plan = row->plan;
 	scratch->call.result = result;
 	scratch->call.connecting = row->plan.flags & PLAN_CONNECTS ? take_connecting() : 0;
-	if (!passes(&scratch->call) || is_filtered_by_values(scratch))
+	if (!passes(&scratch->call) || (!changes_streams(scratch) && is_filtered_by_values(scratch)))
 		return 0;
 	if (scratch->call.plan.flags & PLAN_JOINS_HOST && result >= 0)
 		mark_joined_host(current_pid());

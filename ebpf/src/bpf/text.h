@@ -171,7 +171,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 
 	if (!scratch)
 		return 0;
-	head = &scratch->dentry;
+	head = &scratch->head;
 	start = scratch->tail_bytes;
 	scratch->path_flags = 0;
 	if (start > TAIL_START_MAX)
@@ -197,6 +197,8 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 		parent = HEAD_MEMBER(head, dentry, struct dentry, d_parent);
 		name = HEAD_MEMBER(head, dentry, struct dentry, d_name.name);
 		if (!parent || parent == dentry || dentry == mount_root) {
+			if (dentry != mount_root)
+				scratch->path_flags |= FILE_OUTSIDE;
 			cut = !append_rootless_name(scratch, start, name);
 			break;
 		}

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 pub use tiercel_detection::event::Text;
 
 /// Ring buffer of a record. Each class has its own, so that frequent events cannot displace important ones.
@@ -162,6 +162,20 @@ pub struct Exec {
     pub exe_privileged: bool,
     /// Arguments or environment were longer than the limit.
     pub truncated: bool,
+    /// The descriptors of the new program.
+    #[serde(deserialize_with = "or_default")]
+    pub descriptors: Option<Box<OpenDescriptors>>,
+}
+
+/// The descriptors of a process, read from kernel objects.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct OpenDescriptors {
+    /// The standard streams that are files.
+    pub files: [Option<FileObject>; 3],
+    /// The standard streams that are sockets.
+    pub sockets: [Option<SocketObject>; 3],
+    /// Number of open descriptors.
+    pub count: u32,
 }
 
 /// A process or thread was created. `pid` and `tid` of the event are those of the caller.
@@ -241,6 +255,13 @@ pub struct Open {
     pub created: bool,
     /// The opened file; `None` if the call failed.
     pub file: Option<FileObject>,
+    /// Its own path in the root file system of the process, if it was opened through a hard link, a bind mount or an
+    /// overlay.
+    #[serde(deserialize_with = "or_default")]
+    pub origin: Option<Text>,
+    /// Another thread may have replaced the file descriptor before `file` was read.
+    #[serde(deserialize_with = "or_default")]
+    pub uncertain: bool,
 }
 
 /// A socket address.
@@ -368,6 +389,9 @@ pub struct Dup {
     pub file: Option<FileObject>,
     /// The socket of the new file descriptor, if it is one.
     pub socket: Option<SocketObject>,
+    /// The descriptors after the call, if it has replaced a standard stream and the rules read them.
+    #[serde(deserialize_with = "or_default")]
+    pub descriptors: Option<Box<OpenDescriptors>>,
 }
 
 /// A system call with numeric arguments.
@@ -386,4 +410,9 @@ pub struct Scalar {
     /// The task after the call, for system calls that change it (setuid and similar, setns, unshare, setsid, setpgid,
     /// capset, prctl(PR_SET_NAME)).
     pub task: Option<Box<TaskIdentity>>,
+}
+
+/// Reads a member at the end of an event, which older capture files do not contain.
+fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }

@@ -80,7 +80,7 @@ pub enum SelfProtectionError {
 /// The attached programs. Dropping it detaches them.
 pub(crate) struct SelfProtection {
     events: RingBuf<MapData>,
-    dropped: Array<MapData, u64>,
+    unreported: Array<MapData, u64>,
     own: HashMap<MapData, MapValue<OwnObject>, u8>,
     executed: HashMap<MapData, u32, MapValue<Actor>>,
     own_ids: BTreeSet<(u32, u32)>,
@@ -118,7 +118,7 @@ impl SelfProtection {
         }
         let mut protection = Self {
             events: RingBuf::try_from(take(&mut object, "tamper_events")?)?,
-            dropped: Array::try_from(take(&mut object, "dropped_events")?)?,
+            unreported: Array::try_from(take(&mut object, "unreported_events")?)?,
             own: HashMap::try_from(take(&mut object, OWN_MAP_NAME)?)?,
             executed: HashMap::try_from(take(&mut object, "executed")?)?,
             own_ids: BTreeSet::new(),
@@ -140,9 +140,9 @@ impl SelfProtection {
         self.events.next().and_then(|record| TamperEvent::read(&record))
     }
 
-    /// Returns the number of events dropped since the start because the ring buffer was full.
-    pub(crate) fn dropped(&self) -> Result<u64, SelfProtectionError> {
-        Ok(self.dropped.get(&0, 0)?)
+    /// Returns the number of events since the start that were not reported for a reason, one of `UNREPORTED_*`.
+    pub(crate) fn unreported(&self, reason: u32) -> Result<u64, SelfProtectionError> {
+        Ok(self.unreported.get(&reason, 0)?)
     }
 
     /// Returns the process that last executed a program with this process ID, even if it has exited.

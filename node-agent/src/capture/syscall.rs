@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tiercel_detection::RuleSet;
 use tiercel_detection::event::{EventKind, KindSet, kinds};
+use tiercel_detection::field::FieldId;
 use tiercel_ebpf::abi::{
     self, CALLS_MAX, CLASS_BULK, CLASS_CRITICAL, CLASS_NORMAL, CLASS_PROCESS, COMPAT_NONE, COMPAT_SOCKETCALL, CallPlan,
     CallRow, DIRECTORY_CURRENT as CURRENT, RING_OPERATIONS_MAX, SOCKETCALLS_MAX,
@@ -396,6 +397,8 @@ pub struct RequiredSyscalls {
     numbers: [u64; (CALLS_MAX / 64) as usize],
     /// Whether path arguments are compared between start and end.
     compared: bool,
+    /// Whether changes of the standard streams are captured, whatever the filters are.
+    streams: bool,
     /// Filters for system calls that no rule can match.
     filters: Arc<SyscallFilters>,
 }
@@ -419,22 +422,27 @@ impl RequiredSyscalls {
 
     /// Returns all system calls.
     pub fn all() -> Self {
-        Self { compared: true, ..Self::of(|_| true) }
+        Self { compared: true, streams: true, ..Self::of(|_| true) }
     }
 
     /// Returns the system calls that the rules need, with filters that exclude those that no rule can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
-        let calls = Self::for_kinds(&rules.required_kinds());
+        let streams = rules.reads(FieldId::is_about_streams);
+        let mut required = rules.required_kinds();
+        for call in CALLS.iter().filter(|call| streams && call.handler() == abi::HANDLER_DUP) {
+            required.insert(call.kind);
+        }
+        let calls = Self::for_kinds(&required);
         // System calls for path comparison or the process table must not be filtered.
         let filtered = calls.calls().filter(|call| !(call.state || calls.compared && call.is_compared()));
         let filters = Arc::new(SyscallFilters::new(filtered, rules));
-        Self { filters, ..calls }
+        Self { streams, filters, ..calls }
     }
 
     /// Returns the same system calls without filters.
     #[must_use]
     pub fn unfiltered(self) -> Self {
-        Self { filters: Arc::default(), ..self }
+        Self { filters: Arc::new(self.filters.only_paths()), ..self }
     }
 
     /// Returns the kernel filters.
@@ -447,7 +455,7 @@ impl RequiredSyscalls {
         for call in CALLS.iter().filter(|call| is_required(call)) {
             numbers[usize::from(call.number) / 64] |= 1 << (call.number % 64);
         }
-        Self { numbers, compared: false, filters: Arc::default() }
+        Self { numbers, compared: false, streams: false, filters: Arc::default() }
     }
 
     /// Returns whether path arguments are compared between start and end.
@@ -474,7 +482,9 @@ impl RequiredSyscalls {
         let mut rows = vec![CallRow { plan: nothing, compat: COMPAT_NONE, padding: 0 }; CALLS_MAX as usize];
         for call in self.calls() {
             let values = self.filters.index_of(call.number).map_or(0, |index| first_filter + index + 1);
-            rows[usize::from(call.number)].plan = CallPlan { values, ..call.plan };
+            let changes_streams = self.streams && call.handler() == abi::HANDLER_DUP;
+            let flags = call.plan.flags | if changes_streams { abi::PLAN_DESCRIPTORS } else { 0 };
+            rows[usize::from(call.number)].plan = CallPlan { values, flags, ..call.plan };
             for number in call.compat {
                 rows[usize::from(*number)].compat = call.number;
             }

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use tiercel_detection::event::{AuditEvent, Event};
-use tiercel_detection::field::FieldFlags;
+use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{Alert, OutputContext, RuleSet};
 
 use super::engine_pool::EnginePool;
@@ -182,6 +182,7 @@ impl Detector {
 fn prepare(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_event_kinds(rules.required_kinds());
     enricher.set_paths(rules.literal_paths());
+    enricher.set_path_resolution(rules.reads(FieldId::is_changed_path));
     let reads_on_demand = rules.reads(|field| field.field().flags.has(FieldFlags::LATE));
     enricher.set_host_state_use(reads_on_demand, rules.host_names());
 }

@@ -129,6 +129,7 @@ mod tests {
             parameters: Parameters::new(),
             fd: None,
             context: EventContext::default(),
+            path_aliases: Vec::new(),
             details: None,
         }
     }

@@ -190,6 +190,11 @@ pub trait Host: Send + std::fmt::Debug {
     /// Returns the files behind the given paths; paths without a regular file are omitted.
     fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile>;
 
+    /// Returns the file at a path, with links resolved, as the first of these processes that is still running sees it.
+    fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
+        None
+    }
+
     /// Returns the changes on the host since the previous call, if any.
     fn host_change(&mut self) -> Option<HostChange>;
 }

@@ -28,6 +28,8 @@ pub enum Answer {
     ContainerRequested(Text, bool),
     /// Of [`Host::container_updates`].
     ContainerUpdates(Vec<ContainerUpdate>),
+    /// Of [`Host::resolve`].
+    Resolved(Text, Option<NamedFile>),
 }
 
 /// Records the answers of another host.
@@ -91,6 +93,12 @@ impl Host for HostRecorder {
         updates
     }
 
+    fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
+        let found = self.host.resolve(pids, path);
+        self.answers.add(Answer::Resolved(path.into(), found.clone()));
+        found
+    }
+
     fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
         let found = self.host.named_files(paths);
         self.answers.add(Answer::NamedFiles(found.clone()));
@@ -111,6 +119,7 @@ pub struct HostRecording {
     accounts: FxHashMap<u32, VecDeque<Option<AccountTables>>>,
     containers: FxHashMap<ContainerCandidate, VecDeque<Option<RuntimeContainer>>>,
     named_files: VecDeque<Vec<NamedFile>>,
+    resolved: FxHashMap<Text, VecDeque<Option<NamedFile>>>,
     host_changes: VecDeque<Option<HostChange>>,
     container_requests: FxHashMap<Text, VecDeque<bool>>,
     container_updates: VecDeque<Vec<ContainerUpdate>>,
@@ -124,6 +133,7 @@ impl HostRecording {
             Answer::Accounts(pid, found) => self.accounts.entry(pid).or_default().push_back(found),
             Answer::Container(candidate, found) => self.containers.entry(candidate).or_default().push_back(found),
             Answer::NamedFiles(found) => self.named_files.push_back(found),
+            Answer::Resolved(path, found) => self.resolved.entry(path).or_default().push_back(found),
             Answer::HostChange(found) => self.host_changes.push_back(found),
             Answer::ContainerRequested(id, requested) => {
                 self.container_requests.entry(id).or_default().push_back(requested)
@@ -152,6 +162,10 @@ impl Host for HostRecording {
 
     fn container_updates(&mut self) -> Vec<ContainerUpdate> {
         self.container_updates.pop_front().unwrap_or_default()
+    }
+
+    fn resolve(&mut self, _pids: &[u32], path: &str) -> Option<NamedFile> {
+        self.resolved.get_mut(path)?.pop_front()?
     }
 
     fn named_files(&mut self, _paths: &[Text]) -> Vec<NamedFile> {

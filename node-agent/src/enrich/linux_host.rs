@@ -117,6 +117,10 @@ impl Host for LinuxHost {
         named_files(paths)
     }
 
+    fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
+        super::resolve::resolve(pids, path)
+    }
+
     fn host_change(&mut self) -> Option<HostChange> {
         let offset_ns = boot_offset_ns();
         let stepped = offset_ns.abs_diff(self.boot_offset_ns) >= CLOCK_STEP_NS_MIN;

@@ -18,6 +18,7 @@ mod path;
 mod privileges;
 mod process;
 mod process_attributes;
+mod resolve;
 mod scan;
 pub mod scap;
 mod scope_filter;

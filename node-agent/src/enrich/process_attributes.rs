@@ -121,6 +121,7 @@ pub(super) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exe_upper_layer = exec.exe_upper_layer;
     process.exe_lower_layer = exec.exe_lower_layer;
     process.exe_from_memfd = exec.exe_from_memfd;
+    process.exe_deleted = exec.exe_links == 0;
     apply_arguments(process, &exec.arguments);
     set_name(process, &exec.task.name);
 }

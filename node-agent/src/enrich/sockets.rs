@@ -93,13 +93,14 @@ pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
     const TCP: u16 = 6;
     const UDP: u16 = 17;
     const ICMPV6: u16 = 58;
+    const MPTCP: u16 = 262;
     if !matches!(socket.family, AF_INET | AF_INET6) {
         return L4Protocol::Unknown;
     }
     match (socket.kind, socket.protocol) {
         (SOCK_RAW, _) => L4Protocol::Raw,
         (_, ICMP | ICMPV6) => L4Protocol::Icmp,
-        (_, TCP) | (SOCK_STREAM, 0) => L4Protocol::Tcp,
+        (_, TCP | MPTCP) | (SOCK_STREAM, 0) => L4Protocol::Tcp,
         (_, UDP) | (SOCK_DGRAM, 0) => L4Protocol::Udp,
         _ => L4Protocol::Unknown,
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::VERSION;
+use super::{VERSION, VERSION_MIN};
 
 /// A capture file could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,9 @@ pub enum RecordingError {
     #[error("failed to read capture file: it is not in the .tcap format")]
     NotARecording,
     /// The file has a different format version.
-    #[error("failed to read capture file: format version {found} is not supported, this agent reads version {VERSION}")]
+    #[error(
+        "failed to read capture file: format version {found} is not supported, this agent reads versions {VERSION_MIN} to {VERSION}"
+    )]
     Version {
         /// Version of the file.
         found: u16,

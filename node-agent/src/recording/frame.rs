@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Damage, HEADER_BYTES, MAGIC, RecordingError, VERSION};
+use super::{Damage, HEADER_BYTES, MAGIC, RecordingError, VERSION, VERSION_MIN};
 use crate::capture::KernelEvent;
 use crate::enrich::{Answer, Snapshot};
 
@@ -47,7 +47,7 @@ impl<R: Read> Frames<R> {
             Err(error) => return Err(RecordingError::Read(error)),
         }
         match u16::from_le_bytes(version) {
-            VERSION => Ok(Self { input, offset: HEADER_BYTES }),
+            VERSION_MIN..=VERSION => Ok(Self { input, offset: HEADER_BYTES }),
             found => Err(RecordingError::Version { found }),
         }
     }

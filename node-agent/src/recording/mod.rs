@@ -22,7 +22,10 @@ pub use writer::Writer;
 
 const MAGIC: [u8; 8] = *b"TIERCEL\n";
 
-/// Version of the format. Other versions are rejected, because no format has been released yet.
-const VERSION: u16 = 4;
+/// Version of the format.
+const VERSION: u16 = 5;
+
+/// The oldest version that can be read. Its events lack their last members.
+const VERSION_MIN: u16 = 4;
 
 const HEADER_BYTES: u64 = (MAGIC.len() + size_of::<u16>()) as u64;

@@ -1,6 +1,7 @@
 //! The actor of self-protection, on its own arbiter: waits for events of the [`Monitor`] and sends alerts to detection.
 //!
-//! Overflow policy: alerts are kept here while the mailbox of detection is full. Above a limit they are dropped and counted.
+//! Overflow policy: alerts are kept here while the mailbox of detection is full, critical ones first. Above a limit
+//! the last ones are dropped, counted and reported.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,11 +10,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use metrics::Counter;
-use tiercel_detection::{Alert, OutputContext};
+use tiercel_detection::{Alert, OutputContext, Priority};
 use tokio::io::unix::AsyncFd;
 use tracing::{error, warn};
 
-use super::monitor::Monitor;
+use super::monitor::{Monitor, drop_alert};
 use super::repair;
 use crate::capture::actor::{VerifyHooks, register};
 use crate::clock::now;
@@ -49,6 +50,8 @@ pub struct SelfProtectionActor {
     capture: Recipient<VerifyHooks>,
     pending: VecDeque<Alert>,
     dropped: Counter,
+    /// Alerts dropped since the last check.
+    unreported_drops: u64,
 }
 
 impl SelfProtectionActor {
@@ -63,7 +66,7 @@ impl SelfProtectionActor {
             "tiercel_agent_self_protection_alerts_dropped_total",
             "Self-protection alerts dropped because detection was busy.",
         );
-        Self { monitor, context, detect, capture, pending: VecDeque::new(), dropped }
+        Self { monitor, context, detect, capture, pending: VecDeque::new(), dropped, unreported_drops: 0 }
     }
 
     fn read_events(&mut self) {
@@ -74,12 +77,17 @@ impl SelfProtectionActor {
     fn send(&mut self, alerts: Vec<Alert>) {
         for alert in alerts {
             warn!(alert = &*alert.output, "self-protection alert");
-            if self.pending.len() == PENDING_MAX {
-                self.dropped.increment(1);
-            } else {
-                self.pending.push_back(alert);
-            }
+            self.pending.push_back(alert);
         }
+        self.pending.make_contiguous().sort_by_key(|alert| alert.priority != Priority::Critical);
+        self.flush();
+        let excess = self.pending.len().saturating_sub(PENDING_MAX) as u64;
+        self.pending.truncate(PENDING_MAX);
+        self.dropped.increment(excess);
+        self.unreported_drops += excess;
+    }
+
+    fn flush(&mut self) {
         while let Some(alert) = self.pending.pop_front() {
             match self.detect.try_send(InternalAlert(Box::new(alert))) {
                 Ok(()) => {}
@@ -100,6 +108,10 @@ impl SelfProtectionActor {
     }
 
     fn check(&mut self) {
+        let drops = std::mem::take(&mut self.unreported_drops);
+        if drops > 0 {
+            self.pending.push_front(drop_alert(drops, "alerts", now(), &self.context));
+        }
         match self.monitor.check(now(), &self.context) {
             Ok(alerts) => self.send(alerts),
             Err(error) => {

@@ -24,9 +24,9 @@ struct Window {
 }
 
 impl Window {
-    /// Returns what similar incidents have in common. The priority keeps a serious incident out of the window of minor ones.
-    fn key(incident: &Incident) -> (u32, Discriminant<TamperAction>, Priority) {
-        (incident.process.pid, discriminant(&incident.action), incident.action.priority())
+    /// Returns what similar incidents have in common. A serious incident stays out of the window of minor or denied ones.
+    fn key(incident: &Incident) -> (u32, Discriminant<TamperAction>, Priority, bool) {
+        (incident.process.pid, discriminant(&incident.action), incident.action.priority(), incident.is_denied)
     }
 
     fn alert(self, context: &OutputContext) -> Option<Alert> {

@@ -5,9 +5,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use tiercel_detection::event::Timestamp;
-use tiercel_detection::{Alert, OutputContext};
-use tiercel_ebpf::self_protection::TamperEvent;
-use tracing::{error, info, warn};
+use tiercel_detection::{Alert, OutputContext, Priority};
+use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_REPEATED};
+use tracing::{info, warn};
 
 use super::file_watch::{Change, FileWatch};
 use super::incident::{Incident, TamperAction};
@@ -18,10 +18,15 @@ use crate::capture::self_protection::{SelfProtection, SelfProtectionError, pinne
 use crate::capture::{BpfObjects, SelfProtectionSlot};
 use crate::clock::boot_ns;
 use crate::enrich::LinuxHost;
+use crate::internal_alert::{self, number};
 use crate::metrics::counter;
 
 /// The mount point of the BPF file system.
 const BPF_FILE_SYSTEM: &str = "/sys/fs/bpf";
+
+/// Limit of events in one read, so that a flood cannot delay the alerts for ever. The ring buffer holds fewer, and each
+/// later event wakes the reader again.
+const EVENTS_MAX: usize = 1_024;
 
 /// What to monitor.
 #[derive(Debug)]
@@ -109,7 +114,8 @@ impl Monitor {
         // The clocks are read once, so that the timestamps of all events are comparable.
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
         let mut alerts: Vec<Alert> = self.startup_alert.take().into_iter().collect();
-        while let Some(event) = self.programs.next() {
+        for _ in 0..EVENTS_MAX {
+            let Some(event) = self.programs.next() else { break };
             if let Some(incident) = self.incident(&event, boot_offset_ns) {
                 alerts.extend(self.log.add(incident, context));
             }
@@ -156,9 +162,9 @@ impl Monitor {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.log.expire(now, context));
         self.programs.update_own_objects(&BpfObjects::read()?)?;
-        let dropped = self.programs.dropped()?;
+        let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
-            error!(events = dropped - self.dropped, "dropped self-protection events because the ring buffer was full");
+            alerts.push(drop_alert(dropped - self.dropped, "events", now, context));
         }
         self.dropped = dropped;
         counter(
@@ -166,6 +172,11 @@ impl Monitor {
             "Self-protection events dropped because the ring buffer was full.",
         )
         .absolute(dropped);
+        counter(
+            "tiercel_agent_self_protection_events_repeated_total",
+            "Self-protection events not reported because the process had caused many similar ones.",
+        )
+        .absolute(self.programs.unreported(UNREPORTED_REPEATED)?);
         Ok(alerts)
     }
 
@@ -187,4 +198,11 @@ impl Monitor {
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         std::iter::once(self.programs.as_fd()).chain(self.files.descriptors()).collect()
     }
+}
+
+/// Returns the alert about dropped events or alerts of self-protection.
+pub(super) fn drop_alert(count: u64, what: &str, now: Timestamp, context: &OutputContext) -> Alert {
+    const RULE: &str = "Tiercel internal: self-protection overloaded";
+    let message = format!("{RULE}. So many processes accessed the agent that {count} {what} were dropped.");
+    internal_alert::alert(context, RULE, Priority::Critical, &message, vec![number("n_drops", count)], now)
 }

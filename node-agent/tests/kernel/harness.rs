@@ -111,6 +111,28 @@ pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> 
     Captured { pid, directory: workload.directory, events }
 }
 
+/// Runs a bash script, and only then evaluates one rule. Returns the outputs of its alerts, or `None` if the test is
+/// skipped.
+pub(crate) fn outputs_of_script(script: &str, condition: &str, output: &str) -> Option<Vec<String>> {
+    if let Some(missing_requirement) = missing_requirement() {
+        skip(&format!("rule `{condition}`: {missing_requirement}"));
+        return None;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("/bin/bash");
+    // Without the descriptors that the test has inherited.
+    command
+        .args(["-ec", &format!("for fd in {{3..255}}; do exec {{fd}}>&-; done; read -r go; {script}")])
+        .current_dir(&directory);
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let workload = Workload { directory, child };
+    let rule = format!("- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}");
+    let mut detector = crate::on_demand::detector(&rule);
+    let options = KernelOptions { syscalls: detector.required_syscalls(), ..workload.options() };
+    let alerts = detector.handle(&capture_with(workload, KernelSource::open(&options).unwrap()).events);
+    Some(alerts.iter().map(|alert| alert.output.split_once("| ").unwrap().1.to_owned()).collect())
+}
+
 /// Reads events until a condition holds.
 pub(crate) fn drain_until(source: &mut KernelSource, done: impl Fn(&[KernelEvent]) -> bool) -> Vec<KernelEvent> {
     let deadline = Instant::now() + TIMEOUT;

@@ -9,6 +9,7 @@
 #![expect(clippy::print_stderr, reason = "skipped tests are reported")]
 
 mod cgroups;
+mod descriptors;
 mod drops;
 mod exec;
 mod files;
@@ -19,6 +20,7 @@ mod identity;
 mod kernel_filter;
 mod network;
 mod on_demand;
+mod origins;
 mod path_change;
 mod paths;
 mod process_table;

@@ -69,7 +69,7 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
     let expected = [
         // Processes that entered a container, files named in rules, processes in scope.
         (HASH, "16384"),
-        (HASH, "2048"),
+        (HASH, "4096"),
         (HASH, "65536"),
         // State of the first map, io_uring operations, parts of paths, value tests, functions of socketcall, system
         // calls.

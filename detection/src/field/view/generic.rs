@@ -254,7 +254,7 @@ pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
 }
 
 /// Returns the flags of an open call; `None` for other events.
-fn open_flags(view: EventView<'_>) -> Option<u64> {
+pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
     let family = matches!(view.event.kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT);
     if !family {
         return None;

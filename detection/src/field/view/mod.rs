@@ -14,7 +14,7 @@ mod render;
 pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, result_text};
 
 use super::{Argument, Class, FieldId, FieldRef, Fields, Value};
-use crate::event::{CaptureDetails, Event, EventKind, Process, Schema, Text, Timestamp};
+use crate::event::{CaptureDetails, Event, EventKind, PathAlias, Process, Schema, Text, Timestamp};
 use crate::output_context::OutputContext;
 
 /// An event with one of the names of its file.
@@ -23,18 +23,20 @@ pub struct EventView<'a> {
     event: &'a Event,
     context: &'a OutputContext,
     alias: Option<&'a Text>,
+    path_alias: Option<&'a PathAlias>,
 }
 
 impl<'a> EventView<'a> {
     /// Creates the view with the path that the program passed.
     pub fn new(event: &'a Event, context: &'a OutputContext) -> Self {
-        Self { event, context, alias: None }
+        Self { event, context, alias: None, path_alias: None }
     }
 
     /// Returns a view for each other name of the file.
     pub fn aliases(self) -> impl Iterator<Item = Self> {
         let aliases = self.event.fd.as_ref().map(|fd| fd.aliases.as_slice()).unwrap_or_default();
-        aliases.iter().map(move |alias| Self { alias: Some(alias), ..self })
+        let of_paths = self.event.path_aliases.iter().map(move |alias| Self { path_alias: Some(alias), ..self });
+        aliases.iter().map(move |alias| Self { alias: Some(alias), ..self }).chain(of_paths)
     }
 
     /// Returns the process (0) or one of its ancestors (1 is the parent).

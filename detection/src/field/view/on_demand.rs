@@ -1,23 +1,27 @@
-//! Fields that are read from the host while an event is evaluated.
+//! Fields that are read from the host while an event is evaluated, unless they were captured.
 
 use super::super::{Argument, FieldId, Value};
 use super::EventView;
-use crate::event::{Endpoint, Event, FdKind, HostState, Resources, Role, Text};
+use crate::event::{Endpoint, Event, FdKind, HostState, Resources, Role, Text, kinds};
 
 /// Returns threads, descriptors, memory and CPU time of the process.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are handled elsewhere or never set")]
 pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    let (event, host) = (view.event, view.event.context.host.as_deref()?);
-    let resources = || host.resources(event);
+    let (event, host) = (view.event, view.event.context.host.as_deref());
+    let resources = || host?.resources(event);
+    let at_exec = event.process.descriptors.as_ref().filter(|_| event.kind == kinds::EXECVE && event.result == Some(0));
+    let fd_count = || at_exec.map(|descriptors| descriptors.count.into()).or_else(|| host?.fd_count(event));
+    // An exec ends all other threads.
+    let threads = || at_exec.map(|_| 1).or_else(|| Some(resources()?.threads));
     let memory = |which: usize| Some(Value::Unsigned(resources()?.memory_kib?[which]));
     let of_main = |which| if is_main(event) { memory(which) } else { Some(Value::Unsigned(0)) };
     let cpu = |share: fn(Resources) -> f64| Some(Value::Float(share(resources()?)));
     match id {
-        FieldId::ProcNthreads => Some(Value::Unsigned(resources()?.threads)),
-        FieldId::ProcNchilds => Some(Value::Unsigned(resources()?.threads.saturating_sub(1))),
+        FieldId::ProcNthreads => Some(Value::Unsigned(threads()?)),
+        FieldId::ProcNchilds => Some(Value::Unsigned(threads()?.saturating_sub(1))),
         FieldId::ProcFdlimit => Some(Value::Signed(resources()?.fd_limit)),
-        FieldId::ProcFdopencount => Some(Value::Unsigned(host.fd_count(event)?)),
-        FieldId::ProcFdusage => Some(Value::Float(percentage(host.fd_count(event)?, resources()?.fd_limit))),
+        FieldId::ProcFdopencount => Some(Value::Unsigned(fd_count()?)),
+        FieldId::ProcFdusage => Some(Value::Float(percentage(fd_count()?, resources()?.fd_limit))),
         FieldId::ProcVmsize => memory(0),
         FieldId::ProcVmrss => memory(1),
         FieldId::ProcVmswap => memory(2),
@@ -28,28 +32,53 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::ThreadCpu => cpu(|it| it.cpu_percent[0] + it.cpu_percent[1]),
         FieldId::ThreadCpuUser => cpu(|it| it.cpu_percent[0]),
         FieldId::ThreadCpuSystem => cpu(|it| it.cpu_percent[1]),
-        FieldId::ProcStdinName => name(host.descriptor(event, 0)?),
-        FieldId::ProcStdoutName => name(host.descriptor(event, 1)?),
-        FieldId::ProcStderrName => name(host.descriptor(event, 2)?),
-        FieldId::ProcStdinType => kind(host.descriptor(event, 0)?),
-        FieldId::ProcStdoutType => kind(host.descriptor(event, 1)?),
-        FieldId::ProcStderrType => kind(host.descriptor(event, 2)?),
+        FieldId::ProcStdinName => name(descriptor(event, 0)?),
+        FieldId::ProcStdoutName => name(descriptor(event, 1)?),
+        FieldId::ProcStderrName => name(descriptor(event, 2)?),
+        FieldId::ProcStdinType => kind(descriptor(event, 0)?),
+        FieldId::ProcStdoutType => kind(descriptor(event, 1)?),
+        FieldId::ProcStderrType => kind(descriptor(event, 2)?),
         _ => None,
     }
 }
 
 /// Returns the types of all open descriptors without duplicates, or that of one descriptor.
 pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
-    let (event, host) = (view.event, view.event.context.host.as_deref()?);
+    let event = view.event;
     let named = |kind: FdKind| Value::text(kind.name());
     match argument {
         Argument::None => {
-            let kinds = host.fd_kinds(event).filter(|kinds| !kinds.is_empty())?;
+            let kinds = Some(open_kinds(event)).filter(|kinds| !kinds.is_empty())?;
             Some(Value::List(kinds.into_iter().map(named).collect()))
         }
-        Argument::Index(number) => Some(Value::List(vec![named(host.descriptor(event, *number)?.0)])),
+        Argument::Index(number) => Some(Value::List(vec![named(descriptor(event, *number)?.0)])),
         Argument::Key(_) | Argument::Pattern(_) => None,
     }
+}
+
+/// Returns the types of the captured standard streams, of the descriptor of the event, and of those that are open now.
+fn open_kinds(event: &Event) -> Vec<FdKind> {
+    let standard = event.process.descriptors.iter().flat_map(|descriptors| descriptors.standard.iter().flatten());
+    let current = event.context.host.as_deref().and_then(|host| host.fd_kinds(event)).unwrap_or_default();
+    let mut kinds = Vec::new();
+    for kind in standard.map(|(kind, _)| *kind).chain(current).chain(event.fd.as_ref().and_then(|fd| fd.kind)) {
+        if !kinds.contains(&kind) {
+            kinds.push(kind);
+        }
+    }
+    kinds
+}
+
+/// Returns type and name of a descriptor: from the event, from the process, or else from the host.
+fn descriptor(event: &Event, number: u32) -> Option<(FdKind, Text)> {
+    let own = event.fd.as_ref().filter(|fd| fd.number == i64::from(number));
+    let own = own.and_then(|fd| Some((fd.kind?, fd.name.clone())));
+    own.or_else(|| {
+        match event.process.descriptors.as_ref().and_then(|descriptors| descriptors.standard.get(number as usize)) {
+            Some(captured) => captured.clone(),
+            None => event.context.host.as_deref()?.descriptor(event, number),
+        }
+    })
 }
 
 /// Calls `test` with each host name of one end of the socket until it returns true, or with an empty text if there is

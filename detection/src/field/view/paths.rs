@@ -6,6 +6,9 @@ use crate::event::{EventKind, ParameterValue, kinds};
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the class has no other fields")]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+    if id.is_changed_path() {
+        return changed(view, id);
+    }
     if !succeeded(view) {
         return None;
     }
@@ -23,6 +26,37 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         _ => return None,
     };
     path(view, parameter, raw)
+}
+
+/// Returns the path that a call has written, removed or linked to, whichever call it is.
+fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+    view.event.result.filter(|result| *result >= 0)?;
+    let (kind, is_written) = (view.event.kind, id == FieldId::FsPathWritten);
+    if is_written
+        && (kind == kinds::CREAT || generic::open_flags(view).is_some_and(|flags| flags & generic::WRITE != 0))
+    {
+        return descriptor::name(view).map(Value::text);
+    }
+    let parameter = changed_parameter(kind, id)?;
+    match view.path_alias {
+        Some(alias) => if is_written { &alias.new } else { &alias.old }.as_deref().map(Value::text),
+        None => path(view, parameter, false),
+    }
+}
+
+fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
+    use FieldId::{FsPathLinked, FsPathRemoved, FsPathWritten};
+    Some(match (id, kind) {
+        (FsPathWritten, kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT) => "newpath",
+        (FsPathWritten, kinds::SYMLINK | kinds::SYMLINKAT) => "linkpath",
+        (FsPathWritten, kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT | kinds::TRUNCATE)
+        | (FsPathRemoved, kinds::UNLINK | kinds::RMDIR) => "path",
+        (FsPathRemoved, kinds::UNLINKAT) => "name",
+        (FsPathRemoved, kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2)
+        | (FsPathLinked, kinds::LINK | kinds::LINKAT) => "oldpath",
+        (FsPathLinked, kinds::SYMLINK | kinds::SYMLINKAT) => "target",
+        _ => return None,
+    })
 }
 
 /// As in Falco, an open has failed only if it returned -1.

@@ -6,6 +6,9 @@ use super::super::{Argument, FieldId, FieldRef, Value};
 use super::{EventView, capability, on_demand};
 use crate::event::{Process, Timestamp, User};
 
+/// Maximum size of the stored arguments.
+const ARGUMENT_BYTES: usize = 4096;
+
 /// Maximum size of the stored environment.
 const ENVIRONMENT_BYTES: usize = 4096;
 
@@ -71,6 +74,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
+        // With the zero bytes after the program and the last argument.
+        FieldId::ProcIsArgsTruncated => {
+            Value::Bool(process.exe.len() + process.arguments_text.len() + 2 >= ARGUMENT_BYTES)
+        }
+        FieldId::ProcIsExeDeleted => Value::Bool(process.exe_deleted),
         FieldId::ProcIsExeFromMemfd => Value::Bool(process.exe_from_memfd),
         FieldId::ProcHasUnexplainedPrivileges => Value::Bool(process.unexplained_privileges),
         FieldId::ProcExeIno

@@ -101,6 +101,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_from_memfd: record.flags & abi::EXEC_FROM_MEMFD != 0,
         exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
         truncated: is_cut(record.arguments) || is_cut(record.environment),
+        descriptors: tail.descriptors(&record.descriptors),
     })))
 }
 
@@ -140,6 +141,8 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         resolve: record.resolve,
         created: record.created != 0,
         file: tail.file(&record.file),
+        origin: (record.origin.length != 0).then(|| tail.path(record.origin)),
+        uncertain: record.uncertain != 0,
     }))
 }
 
@@ -180,6 +183,7 @@ fn dup(bytes: &[u8]) -> Option<KernelEventData> {
         arguments: record.arguments,
         file: tail.file(&record.file),
         socket: tail.socket(&record.socket),
+        descriptors: tail.descriptors(&record.descriptors),
     }))
 }
 
@@ -234,7 +238,7 @@ mod tests {
         fn complete_records_of_known_types_are_decoded(
             kind in KINDS,
             class in 0u8..3,
-            mut bytes in prop::collection::vec(any::<u8>(), 272..4096),
+            mut bytes in prop::collection::vec(any::<u8>(), size_of::<abi::ExecRecord>()..4096),
         ) {
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = class;
@@ -242,8 +246,8 @@ mod tests {
         }
 
         #[test]
-        fn truncated_records_do_not_panic(kind in 1u16..11, length in 0usize..300) {
-            let mut bytes = vec![0xffu8; 300];
+        fn truncated_records_do_not_panic(kind in 1u16..11, length in 0usize..700) {
+            let mut bytes = vec![0xffu8; 700];
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = abi::CLASS_BULK;
             bytes.truncate(length);

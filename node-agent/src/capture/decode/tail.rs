@@ -3,7 +3,7 @@
 use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
-use crate::capture::kernel_event::{Address, FileObject, SocketObject, TaskIdentity, Text, UserPath};
+use crate::capture::kernel_event::{Address, FileObject, OpenDescriptors, SocketObject, TaskIdentity, Text, UserPath};
 
 /// Prefix of a path whose first components are missing, so that no rule takes the rest for a complete path: a process
 /// in a deep directory could otherwise choose what the path looks like.
@@ -97,6 +97,16 @@ impl<'a> Tail<'a> {
         let name = self.bytes(file.path).split(|byte| *byte == 0).next().unwrap_or_default();
         let prefix = if file.filesystem_magic == ANON_INODE_MAGIC { "anon_inode:" } else { "" };
         format!("{prefix}{}", String::from_utf8_lossy(name)).into()
+    }
+
+    pub(super) fn descriptors(&self, descriptors: &abi::Descriptors) -> Option<Box<OpenDescriptors>> {
+        (descriptors.present != 0).then(|| {
+            Box::new(OpenDescriptors {
+                files: descriptors.files.map(|file| self.file(&file)),
+                sockets: descriptors.sockets.map(|socket| self.socket(&socket)),
+                count: descriptors.count,
+            })
+        })
     }
 
     pub(super) fn given(&self, path: &abi::GivenPath) -> UserPath {

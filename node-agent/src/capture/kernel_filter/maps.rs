@@ -135,13 +135,21 @@ impl FilterMaps {
         if self.paths.is_empty() {
             return BTreeSet::new();
         }
-        named_files(&self.paths).into_iter().map(|NamedFile { device, inode, .. }| (device, inode)).collect()
+        let files = named_files(&self.paths).into_iter().map(|NamedFile { device, inode, .. }| (device, inode));
+        files.chain(self.paths.iter().map(|path| path_identity(path))).collect()
     }
 
     fn add_files(&mut self, found: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {
         let mut new = found.difference(&self.files);
         new.try_for_each(|identity| self.named_files.insert(file(*identity), 1, 0)).map_err(failed("named_files"))
     }
+}
+
+/// Returns the entry of `named_files` for a path. As in `is_named_path` of the BPF programs, the hash is that of its
+/// names from the leaf to the root.
+fn path_identity(path: &str) -> (u64, u64) {
+    let bytes = path.rsplit('/').filter(|name| !name.is_empty()).flat_map(|name| name.bytes().chain([0]));
+    (0, bytes.fold(0, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)))
 }
 
 fn file((device, inode): (u64, u64)) -> MapValue<FileIdentity> {

@@ -37,16 +37,18 @@ impl SyscallFilters {
         // The event of `connect` depends on earlier calls on the socket if a rule tests whether its name has changed.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.reads(|field| field == FieldId::FdNameChanged);
-        let mut all = Self::default();
+        let mut all = Self { paths: rules.literal_paths().into_iter().collect(), ..Self::default() };
         for call in calls {
             if let Some((filter, trigrams)) = compile::compile(call, of_kinds.of(call.kind), tracks_sockets) {
                 all.add(call.number, filter, trigrams);
             }
         }
-        if !all.trigrams.is_empty() {
-            all.paths = rules.literal_paths().into_iter().collect();
-        }
         all
+    }
+
+    /// Returns no filters, but the same paths: their files also have a reserve in the ring buffers.
+    pub(super) fn only_paths(&self) -> Self {
+        Self { paths: self.paths.clone(), ..Self::default() }
     }
 
     fn add(&mut self, number: u16, mut filter: ValueFilter, trigrams: Option<Box<PathTrigrams>>) {

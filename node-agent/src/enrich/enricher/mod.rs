@@ -8,8 +8,8 @@ mod state_update;
 use std::sync::Arc;
 
 use tiercel_detection::event::{
-    Container, Event, EventContext, EventKind, HostState, KindSet, Process, SyscallInterface, Text, Timestamp, Trust,
-    kinds,
+    Container, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process, SyscallInterface, Text,
+    Timestamp, Trust, kinds,
 };
 
 use crate::capture::Scope;
@@ -82,6 +82,8 @@ pub struct Enricher {
     resync: Resync,
     /// Whether a rule reads host state during evaluation.
     reads_host_state: bool,
+    /// Whether a rule needs the aliases of paths that calls change by name.
+    resolves_paths: bool,
     /// Times of the first and the latest event.
     event_times: Option<(Timestamp, Timestamp)>,
     counters: Counters,
@@ -103,6 +105,7 @@ impl Enricher {
             budget: LookupBudget::default(),
             resync: Resync::default(),
             reads_host_state: false,
+            resolves_paths: true,
             event_times: None,
             counters: Counters::default(),
         };
@@ -133,6 +136,11 @@ impl Enricher {
         if let Some(host_state) = &self.options.host_state {
             host_state.set_host_names(host_names);
         }
+    }
+
+    /// Sets whether rules read `fs.path.written` or a similar field. Called when the rules change.
+    pub fn set_path_resolution(&mut self, resolves_paths: bool) {
+        self.resolves_paths = resolves_paths;
     }
 
     /// Returns the counters.
@@ -245,8 +253,8 @@ impl Enricher {
             return None;
         }
         let process = self.process_of(id, kernel_event);
-        let built = self.build(kind, process.clone(), kernel_event)?;
         let lineage = self.processes.lineage(id);
+        let (built, path_aliases) = self.build(kind, process.clone(), &lineage, kernel_event)?;
         if !is_required {
             return None;
         }
@@ -265,6 +273,7 @@ impl Enricher {
             result: built.result,
             parameters: built.parameters,
             fd: built.fd,
+            path_aliases,
             context: self.context(time),
             details: None,
         })
@@ -297,10 +306,17 @@ impl Enricher {
         }
     }
 
-    fn build(&mut self, kind: EventKind, process: Arc<Process>, kernel_event: &KernelEvent) -> Option<Built> {
+    fn build(
+        &mut self,
+        kind: EventKind,
+        process: Arc<Process>,
+        lineage: &[Arc<Process>],
+        kernel_event: &KernelEvent,
+    ) -> Option<(Built, Vec<PathAlias>)> {
         let scope = self.containers.account_scope(process.container.as_ref(), process.mount_namespace, None);
         let mut context = ParameterContext {
             process,
+            lineage,
             thread_id: kernel_event.tid,
             processes: &self.processes,
             accounts: &self.accounts,
@@ -310,18 +326,25 @@ impl Enricher {
             host: self.host.as_mut(),
             now_ns: kernel_event.boot_ns,
         };
-        Some(match &kernel_event.data {
+        let mut aliases = Vec::new();
+        let built = match &kernel_event.data {
             KernelEventData::Exec(exec) => parameters::exec(kind, exec, &mut context),
             KernelEventData::Fork(fork) => parameters::fork(kind, fork, &mut context),
             KernelEventData::Exit(exit) => parameters::exit(exit, &mut context),
             KernelEventData::Open(open) => parameters::open(kind, open, &mut context),
             KernelEventData::Network(call) => parameters::network(kind, call, &mut context),
-            KernelEventData::Path(call) => parameters::path_call(kind, call, &mut context),
+            KernelEventData::Path(call) => {
+                if self.resolves_paths && call.result >= 0 {
+                    aliases = parameters::path_aliases(kind, call, &mut context);
+                }
+                parameters::path_call(kind, call, &mut context)
+            }
             KernelEventData::Dup(dup) => parameters::dup(kind, dup, &mut context),
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
             KernelEventData::Cgroup(_) => return None,
-        })
+        };
+        Some((built, aliases))
     }
 }
 

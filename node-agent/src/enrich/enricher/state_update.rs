@@ -5,14 +5,14 @@ use std::sync::Arc;
 use tiercel_detection::event::{Process, ProcessKey, Text, kinds};
 
 use super::Enricher;
-use crate::capture::kernel_event::{Exec, Fork, KernelEvent, KernelEventData, PathCall, Scalar, TaskIdentity};
+use crate::capture::kernel_event::{Dup, Exec, Fork, KernelEvent, KernelEventData, PathCall, Scalar, TaskIdentity};
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::container::ProcessOrigin;
 use crate::enrich::kind::kind_of;
-use crate::enrich::path;
 use crate::enrich::privileges::Privileges;
 use crate::enrich::process::ProcessInstance;
 use crate::enrich::process_attributes::{self, AccountNames};
+use crate::enrich::{parameters, path};
 
 impl Enricher {
     /// Updates the state of the host.
@@ -24,6 +24,10 @@ impl Enricher {
             }
             KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
+            KernelEventData::Dup(Dup { descriptors: Some(open), .. }) => {
+                let descriptors = Arc::new(parameters::descriptors(open, &self.sockets));
+                self.processes.update(id, |process| process.descriptors = Some(descriptors));
+            }
             KernelEventData::Exec(_)
             | KernelEventData::Exit(_)
             | KernelEventData::Open(_)
@@ -70,6 +74,8 @@ impl Enricher {
             names.apply(process);
             process.container = container;
             process.unexplained_privileges |= unexplained;
+            process.descriptors =
+                exec.descriptors.as_ref().map(|open| Arc::new(parameters::descriptors(open, &self.sockets)));
             process_attributes::apply_exec(process, exec);
         });
     }

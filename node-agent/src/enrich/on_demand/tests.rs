@@ -34,6 +34,7 @@ fn event(pid: u32) -> Event {
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        path_aliases: Vec::new(),
         details: None,
     }
 }

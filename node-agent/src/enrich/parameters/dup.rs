@@ -2,13 +2,13 @@
 
 use smallvec::smallvec;
 use tiercel_detection::event::flags::{FCNTL_COMMANDS, FILE_FLAGS, ppm_descriptor_flags, ppm_fcntl_command};
-use tiercel_detection::event::{EventKind, FileDescriptor, Parameters, Trust, kinds};
+use tiercel_detection::event::{Descriptors, EventKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
     Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, unknown_descriptor, used_fd, word,
 };
-use crate::capture::kernel_event::Dup;
-use crate::enrich::sockets;
+use crate::capture::kernel_event::{Dup, OpenDescriptors};
+use crate::enrich::sockets::{self, SocketTable};
 
 /// Builds the event of a duplicated file descriptor; `fd.*` describes the new one.
 pub(in crate::enrich) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>) -> Built {
@@ -21,6 +21,18 @@ pub(in crate::enrich) fn dup(kind: EventKind, dup: &Dup, context: &mut Parameter
         fd: Some(fd),
         trust: Trust::Kernel,
     }
+}
+
+/// Returns the types and names of the descriptors of a process.
+pub(in crate::enrich) fn descriptors(open: &OpenDescriptors, table: &SocketTable) -> Descriptors {
+    let stream = |number: usize| {
+        let Some(socket) = &open.sockets[number] else {
+            return open.files[number].as_ref().map(|file| (files::kind(file), file.path.clone()));
+        };
+        let fd = sockets::descriptor(0, socket, table.get(socket).unwrap_or_else(|| sockets::infer(socket)));
+        Some((fd.kind?, fd.name))
+    };
+    Descriptors { standard: std::array::from_fn(stream), count: open.count }
 }
 
 fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {

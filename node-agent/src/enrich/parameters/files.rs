@@ -55,9 +55,14 @@ pub(super) fn add_aliases(fd: &mut FileDescriptor, file: &FileObject, context: &
     let resolved = (file.path.starts_with('/') && !file.truncated).then_some(&file.path);
     let in_rules = context.identities.paths_of(file, context.now_ns, context.host);
     for alias in resolved.into_iter().chain(in_rules) {
-        if *alias != fd.name && !fd.aliases.contains(alias) {
-            fd.aliases.push(alias.clone());
-        }
+        add_alias(fd, alias);
+    }
+}
+
+/// Adds a path of a file, unless it is known.
+pub(super) fn add_alias(fd: &mut FileDescriptor, alias: &Text) {
+    if *alias != fd.name && !fd.aliases.contains(alias) {
+        fd.aliases.push(alias.clone());
     }
 }
 
@@ -87,7 +92,7 @@ pub(super) fn raw_name(given: &Text) -> Text {
     }
 }
 
-fn kind(file: &FileObject) -> FdKind {
+pub(super) fn kind(file: &FileObject) -> FdKind {
     let name = file.path.strip_prefix("anon_inode:").unwrap_or(&file.path);
     match file.mode & TYPE_MASK {
         DIRECTORY => FdKind::Directory,

@@ -5,6 +5,7 @@ mod exec;
 mod exit;
 mod files;
 mod fork;
+mod links;
 mod network;
 mod open;
 mod path;
@@ -18,11 +19,12 @@ use tiercel_detection::event::{
     Trust,
 };
 
-pub(super) use dup::dup;
+pub(super) use dup::{descriptors, dup};
 pub(super) use exec::exec;
 pub(super) use exit::exit;
 pub(in crate::enrich) use files::anonymous_kind;
 pub(super) use fork::fork;
+pub(super) use links::path_aliases;
 pub(super) use network::network;
 pub(super) use open::open;
 pub(super) use path::path_call;
@@ -49,6 +51,8 @@ static EMPTY: LazyLock<Text> = LazyLock::new(|| "".into());
 pub(super) struct ParameterContext<'a> {
     /// The process, including the effect of the event.
     pub(super) process: Arc<Process>,
+    /// Its ancestors, parent first.
+    pub(super) lineage: &'a [Arc<Process>],
     /// Host thread ID.
     pub(super) thread_id: u32,
     /// The process table.

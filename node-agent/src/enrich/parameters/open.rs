@@ -8,7 +8,9 @@ use tiercel_detection::event::{
     EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Text, Trust, kinds,
 };
 
-use super::{Built, ParameterContext, files, flags, hex, new_fd, no_descriptor, parameter, path, unsigned, used_fd};
+use super::{
+    Built, ParameterContext, files, flags, hex, links, new_fd, no_descriptor, parameter, path, unsigned, used_fd,
+};
 use crate::capture::kernel_event::{FileObject, Open, UserPath};
 
 /// `O_CREAT`, `O_DIRECTORY`, and the bit that distinguishes `O_TMPFILE` from the latter.
@@ -27,13 +29,21 @@ pub(in crate::enrich) fn open(kind: EventKind, open: &Open, context: &mut Parame
         Some(file) if kind == kinds::OPEN_BY_HANDLE_AT => file.path.clone(),
         _ => files::absolute(&given, context),
     };
-    let fd = descriptor(kind, open, absolute, context);
+    let mut fd = descriptor(kind, open, absolute, context);
+    let is_certain = open.file.is_some() && !open.uncertain;
+    // The kernel reports no file for an io_uring request without completion, or if the descriptor was closed at once.
+    if open.result >= 0
+        && !is_certain
+        && let Some(file) = links::opened_file(&given, context)
+    {
+        files::add_aliases(&mut fd, &file, context);
+    }
     Built {
         kind,
         result: Some(open.result),
         parameters: parameters(kind, open, &given, &fd),
         fd: Some(fd),
-        trust: if open.file.is_some() { Trust::Kernel } else { Trust::User },
+        trust: if is_certain { Trust::Kernel } else { Trust::User },
     }
 }
 
@@ -52,6 +62,9 @@ fn descriptor(kind: EventKind, open: &Open, name: Text, context: &mut ParameterC
         fd.upper_layer = file.upper_layer;
         fd.lower_layer = file.lower_layer;
         files::add_aliases(&mut fd, file, context);
+    }
+    if let Some(origin) = &open.origin {
+        files::add_alias(&mut fd, origin);
     }
     fd
 }

@@ -60,7 +60,7 @@ fn parameters(
             from_to(kind, call, context)
         }
         kinds::SYMLINK | kinds::SYMLINKAT => symbolic_link(kind, call, context),
-        kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT => permissions(kind, call, fd, context),
+        kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => permissions(kind, call, fd, context),
         kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => ownership(kind, call, fd, context),
         kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 => mounting(kind, call, context),
         _ => Parameters::new(),

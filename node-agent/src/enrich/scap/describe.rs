@@ -39,6 +39,7 @@ pub(super) fn build(state: &mut CaptureState, call: Call<'_>, kind: EventKind, o
         parameters: parameters::parameters(state, call),
         fd: call.row.has_fd().then(|| descriptor(state, call, kind, &old_name)),
         context: EventContext::default(),
+        path_aliases: Vec::new(),
         details: Some(Box::new(details)),
     }
 }

@@ -321,6 +321,7 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
         "fd=6(<4t>127.0.0.1:40556->127.0.0.1:8080) tuple=127.0.0.1:40556->127.0.0.1:8080 queuepct=<NA> queuelen=<NA> queuemax=<NA> flags=0"
     );
     let copied = KernelEventData::Dup(Dup {
+        descriptors: None,
         syscall: 33,
         result: 0,
         arguments: [6, 0, 0, 0, 0, 0],
@@ -369,6 +370,7 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
 fn role_of_untracked_connections_is_derived_from_the_ports() {
     let outward = tcp(ip("10.0.0.1", 51000), ip("203.0.113.9", 4444));
     let data = KernelEventData::Dup(Dup {
+        descriptors: None,
         syscall: 33,
         result: 0,
         arguments: [5, 0, 0, 0, 0, 0],

@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+/* The descriptors of the current process. A short command has exited before user space could read them. */
+#pragma once
+
+#include "user_memory.h"
+
+/* Descriptors are counted up to 4096, as in Falco. */
+#define DESCRIPTOR_WORDS_MAX 64
+
+/* The descriptors are the last member of the records that have them. */
+#define DESCRIPTORS_PART(scratch) FIXED_PART(descriptors, scratch)
+
+static __always_inline void fill_descriptor(struct file_object *out, struct socket_object *socket, struct file *file)
+{
+	if (file && is_socket(file))
+		fill_socket(socket, file);
+	else if (file)
+		fill_open_file(out, file);
+}
+
+__noinline int fill_stream(u64 number)
+{
+	struct scratch *scratch = scratch_of_cpu();
+	struct descriptors *out;
+
+	if (!scratch || number >= STANDARD_STREAMS)
+		return 0;
+	KEEP_BOUND(number);
+	out = DESCRIPTORS_PART(scratch);
+	fill_descriptor(&out->files[number], &out->sockets[number], file_of_fd(number));
+	return 0;
+}
+
+__noinline u32 count_descriptors(void)
+{
+	struct fdtable *table = BPF_CORE_READ(current_task(), files, fdt);
+	unsigned long *open = BPF_CORE_READ(table, open_fds);
+	u32 words = BPF_CORE_READ(table, max_fds) / 64, count = 0;
+
+	for (u32 i = 0; i < DESCRIPTOR_WORDS_MAX && i < words; i++) {
+		u64 word = 0;
+
+		bpf_probe_read_kernel(&word, sizeof(word), &open[i]);
+		count += __builtin_popcountll(word);
+	}
+	return count;
+}
+
+/* Called last, so that long paths of the streams cannot displace other texts of the record. */
+static __always_inline void fill_descriptors(struct scratch *scratch)
+{
+	for (int number = 0; number < STANDARD_STREAMS; number++)
+		fill_stream(number);
+	DESCRIPTORS_PART(scratch)->count = count_descriptors();
+	DESCRIPTORS_PART(scratch)->present = 1;
+}
+
+/* Returns whether the call has replaced a standard stream, and the rules need to know. */
+static __always_inline bool changes_streams(struct scratch *scratch)
+{
+	return scratch->call.plan.flags & PLAN_DESCRIPTORS && (u64)scratch->call.result < STANDARD_STREAMS &&
+	       !is_ring_request(scratch);
+}

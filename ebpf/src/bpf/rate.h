@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+/* Rate limits. The state of one is the time until which its rate is used up. */
+#pragma once
+
+#include "kernel.h"
+
+/* Returns whether the rate is exceeded, and otherwise charges one interval. Two CPUs may both get the last one. */
+static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u64 burst_ns)
+{
+	u64 now = bpf_ktime_get_boot_ns();
+
+	if (*used_until_ns > now + burst_ns)
+		return true;
+	if (*used_until_ns < now)
+		*used_until_ns = now + interval_ns;
+	else
+		__sync_fetch_and_add(used_until_ns, interval_ns);
+	return false;
+}
+
+/* The same for a key in a map of such states. */
+static __always_inline bool key_exceeds_rate(void *map, const void *key, u64 interval_ns, u64 burst_ns)
+{
+	u64 *used_until_ns = bpf_map_lookup_elem(map, key), unused = 0;
+
+	if (used_until_ns)
+		return exceeds_rate(used_until_ns, interval_ns, burst_ns);
+	bpf_map_update_elem(map, key, &unused, BPF_NOEXIST);
+	return false;
+}

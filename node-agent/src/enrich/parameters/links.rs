@@ -1,0 +1,91 @@
+//! Resolves the symbolic links in paths for which the kernel provides no file. This happens shortly after the call, so
+//! the results are only further names: the given path is always evaluated too.
+
+use tiercel_detection::event::{EventKind, PathAlias, Text, kinds};
+
+use super::{ParameterContext, word};
+use crate::capture::NamedFile;
+use crate::capture::kernel_event::{FileObject, PathCall, UserPath};
+use crate::enrich::path;
+
+/// Returns the other forms of the paths of a successful call that changes files by name.
+pub(in crate::enrich) fn path_aliases(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Vec<PathAlias> {
+    let first = &call.first;
+    let (old, new) = match (kind, &call.second) {
+        (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),
+        (kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT, _) => (None, Some(entry(first, context))),
+        (kinds::TRUNCATE, _) => (None, Some(followed(&joined(first), context))),
+        (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => {
+            (Some(entry(first, context)), Some(entry(second, context)))
+        }
+        (kinds::LINK | kinds::LINKAT, Some(second)) => {
+            (Some(followed(&joined(first), context)), Some(entry(second, context)))
+        }
+        (kinds::SYMLINK | kinds::SYMLINKAT, Some(second)) => {
+            let link = entry(second, context);
+            let directory = link.rsplit_once('/').map_or("", |(directory, _)| directory).into();
+            (Some(followed(&joined(&UserPath { directory, ..first.clone() }), context)), Some(link))
+        }
+        _ => return Vec::new(),
+    };
+    let exchanges = kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
+    let reverse = exchanges.then(|| PathAlias { old: new.clone(), new: old.clone() });
+    let given = std::iter::once(first).chain(&call.second).map(joined);
+    let differs = old.iter().chain(&new).zip(given).any(|(alias, given)| **alias != given);
+    differs.then_some(PathAlias { old, new }).into_iter().chain(reverse).collect()
+}
+
+/// Returns the file that the path of an open refers to now.
+pub(super) fn opened_file(given: &UserPath, context: &mut ParameterContext<'_>) -> Option<FileObject> {
+    let NamedFile { path, device, inode } = resolve(&without_proc(&joined(given), &context.process.cwd), context)?;
+    Some(FileObject { path, device, inode, ..FileObject::default() })
+}
+
+/// Returns the path of a directory entry, which may be a link itself.
+fn entry(given: &UserPath, context: &mut ParameterContext<'_>) -> Text {
+    let whole = joined(given);
+    match whole.trim_end_matches('/').rsplit_once('/') {
+        // The directory of a relative path is from the kernel, and contains no links.
+        Some((directory, name)) if *directory != *given.directory => {
+            path::absolute(&followed(directory, context), name)
+        }
+        _ => path::clean(&whole),
+    }
+    .into()
+}
+
+/// Returns a path without links, or the normalised one if it does not exist any more.
+fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
+    let whole = without_proc(whole, &context.process.cwd);
+    resolve(&whole, context).map_or_else(|| path::clean(&whole).into(), |file| file.path)
+}
+
+/// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
+fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
+    let family = context.lineage.iter().rev().chain([&context.process]);
+    let same_mounts = family.filter(|process| process.mount_namespace == context.process.mount_namespace);
+    let pids: Vec<u32> = same_mounts.map(|process| process.key.pid).collect();
+    context.host.resolve(&pids, whole)
+}
+
+/// Returns an absolute path in which `..` is kept, because it can follow a link.
+fn joined(path: &UserPath) -> String {
+    if path.given.starts_with('/') { path.given.to_string() } else { format!("{}/{}", path.directory, path.given) }
+}
+
+/// Replaces the links of /proc to the root and the current directory, which have another meaning for the agent.
+fn without_proc(whole: &str, cwd: &str) -> String {
+    let names: Vec<&str> = whole.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let mut names = names.as_slice();
+    while let ["proc", _, "root", rest @ ..] = names {
+        names = rest;
+    }
+    match names {
+        ["proc", "self" | "thread-self", "cwd", rest @ ..] => format!("{cwd}{}", rest.join("/")),
+        _ => format!("/{}", names.join("/")),
+    }
+}

@@ -1,0 +1,44 @@
+//! Rules see the descriptors as they were at the event, although the process has exited before they are evaluated.
+
+use std::net::TcpListener;
+
+use crate::harness::outputs_of_script;
+
+/// Runs a script with a connection as descriptor 5.
+#[track_caller]
+fn check(script: &str, condition: &str, output: &str, expected: &[&str]) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let script = format!("exec 5<> /dev/tcp/127.0.0.1/{}; {script}", listener.local_addr().unwrap().port());
+    let Some(outputs) = outputs_of_script(&script, condition, output) else { return };
+    assert_eq!(outputs, expected);
+}
+
+#[test]
+fn short_commands_have_their_descriptors() {
+    check(
+        "/usr/bin/true <&5; /usr/bin/true >&5 5>&-; /usr/bin/true <&- 2>&5 5>&-",
+        "evt.type = execve",
+        "%proc.stdin.type %proc.stdout.type %proc.stderr.type %proc.fdopencount %proc.nthreads",
+        &["ipv4 file file 4 1", "pipe ipv4 file 3 1", "<NA> file ipv4 2 1"],
+    );
+}
+
+#[test]
+fn duplications_do_not_see_later_ones() {
+    check(
+        "exec <&5 >&5 2>&5",
+        "evt.type = dup2 and evt.rawres in (0, 1, 2)",
+        "%fd.types[0] %fd.types[1] %fd.types[2] %fd.types",
+        &["(ipv4) (file) (file) (ipv4,file)", "(ipv4) (ipv4) (file) (ipv4,file)", "(ipv4) (ipv4) (ipv4) (ipv4)"],
+    );
+}
+
+#[test]
+fn other_events_have_the_streams_of_their_moment() {
+    check(
+        "exec <&5; (: 6> marker); exec < /dev/null; : 6> marker",
+        "evt.type = openat and fd.filename = marker",
+        "%proc.stdin.type %proc.stdout.name",
+        &["ipv4 /dev/null", "file /dev/null"],
+    );
+}

@@ -1,0 +1,20 @@
+//! Files in a root file system other than that of the host are recognised under other names, also by patterns.
+
+use crate::harness::outputs_of_script;
+
+const SCRIPT: &str = r#"unshare -m /bin/bash -ec '
+mkdir root; mount -t tmpfs none root; cd root
+mkdir -p secrets bound upper work layered; for file in secrets/{a..e} other; do : > $file; done
+cp $(type -P busybox) .
+ln secrets/a hard; ln other harmless
+mount --bind secrets bound
+mount -t overlay none -o lowerdir=secrets,upperdir=upper,workdir=work layered
+mv layered/d layered/moved; ln layered/e layered/linked
+chroot . /busybox cat /hard /harmless /bound/b /layered/c /layered/moved /layered/linked'"#;
+
+#[test]
+fn links_and_mounts_lead_to_the_original_path() {
+    let condition = "evt.type = openat and evt.is_open_read = true and fd.name contains secrets/";
+    let Some(outputs) = outputs_of_script(SCRIPT, condition, "%fd.nameraw %fd.filename") else { return };
+    assert_eq!(outputs, ["/hard a", "/bound/b b", "/layered/c c", "/layered/moved d", "/layered/linked e"]);
+}
