@@ -213,6 +213,18 @@
 - macro: symbolic_link_created
   condition: (evt.type in (symlink, symlinkat) and not evt.failed = true)
 
+# A file or a whole directory got the name in fs.path.written.
+- macro: moved_into_place
+  condition: (file_renamed or hard_link_created or symbolic_link_created)
+
+# All ways to change what fs.path.written contains.
+- macro: put_into_place
+  condition: (file_opened_to_write or moved_into_place or (evt.type in (mknod, mknodat, truncate) and succeeded))
+
+# The ways that discard the previous content.
+- macro: file_overwritten
+  condition: ((file_opened_to_write and evt.arg.flags contains O_TRUNC) or moved_into_place or (evt.type in (creat, truncate) and succeeded))
+
 # The result of a non-blocking connect is EINPROGRESS.
 - macro: connection_opened
   condition: (evt.type = connect and fd.typechar in ('4', '6') and (evt.rawres >= 0 or evt.res = EINPROGRESS))
@@ -231,7 +243,7 @@
   condition: (proc.exepath pmatch (system_program_directories))
 
 - macro: is_shell
-  condition: (proc.name in (shells))
+  condition: (proc.name in (shells) or (proc.name in (busybox, toybox) and proc.args[0] in (shells)))
 
 - macro: is_interpreter
   condition: (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*')
@@ -240,6 +252,7 @@
 - macro: is_system_script
   condition: >
     ((is_interpreter or proc.exepath in (/bin/sh, /bin/dash, /bin/bash, /usr/bin/sh, /usr/bin/dash, /usr/bin/bash))
+     and proc.args contains val(proc.name) and not proc.args[0] contains /../
      and (proc.args startswith /usr/ or proc.args startswith /opt/ or proc.args startswith /bin/ or proc.args startswith /sbin/ or proc.args startswith /etc/
           or proc.args glob '-? /usr/*' or proc.args glob '-?? /usr/*' or proc.args glob '-??? /usr/*'))
 
@@ -257,9 +270,11 @@
 - macro: run_by_administration
   condition: (run_by_package_manager or run_by_configuration_manager)
 
+# Runtimes are installed in many directories, and runc starts a copy of itself, so is_genuine does not apply.
 - macro: is_container_runtime
   condition: >
-    (proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (engine_programs)))
+    ((proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (engine_programs)))
+     and not is_interpreter and not basename(proc.exepath) in (shells, offline_programs) and not proc.exepath pmatch (scratch_directories))
 
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)

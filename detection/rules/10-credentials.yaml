@@ -24,7 +24,7 @@
     its password hashes as compromised.
   condition: >
     file_opened_to_read
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories))
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not proc.name startswith tiercel))
     and not is_account_reader
     and not is_key_reader
     and not run_by_administration
@@ -42,6 +42,8 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: login, proc.exepath: /usr/bin/dash, proc.args: /tmp/login}
       # With an accepted name, but not in a system directory.
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /tmp/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/agent-web-1.key, proc.name: cat}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/site.key, proc.name: nginx, proc.exepath: /usr/sbin/nginx}
@@ -120,26 +122,28 @@
 - rule: Link to a sensitive file created
   desc: >
     A hard or symbolic link to a file or directory with secrets was created. Through the link, another process, a backup
-    job or a web server can disclose the content without using the original path.
+    job or a web server can disclose the content without using the original path. Links to directories with
+    programs or scheduled jobs are reported too, because they disguise changes.
     False positives: image builders and tools that manage dotfiles. Add them to allowed_sensitive_link.
     What to do: remove the link and find out which processes read the directory that contains it.
   condition: >
-    ((hard_link_created and (evt.arg.oldpath in (secret_files) or evt.arg.oldpath pmatch (secret_directories)))
-     or (symbolic_link_created and (evt.arg.target in (secret_files) or evt.arg.target pmatch (secret_directories) or evt.arg.target in (/, /etc, /root))))
+    (hard_link_created or symbolic_link_created)
+    and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, schedule_directories) or fs.path.linked endswith /.ssh)
     and not run_by_administration
     and not proc.name in (systemd-tmpfile, passwd, vipw, vigr)
     and not is_container_runtime
     and not allowed_sensitive_link
-  output: Link to a sensitive file created | of=%evt.arg.oldpath target=%evt.arg.target link=%evt.arg.newpath symlink=%evt.arg.linkpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
   examples:
     fires:
-      - {evt.type: linkat, evt.arg.oldpath: /etc/shadow, evt.arg.newpath: /tmp/a, proc.name: ln}
-      - {evt.type: symlinkat, evt.arg.target: /etc, evt.arg.linkpath: /var/www/html/pub, proc.name: ln}
+      - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /tmp/a, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.linked: /etc, fs.path.written: /var/www/html/pub, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.linked: /usr/bin, fs.path.written: /tmp/d, proc.name: ln}
     quiet:
-      - {evt.type: linkat, evt.arg.oldpath: /srv/data/a, evt.arg.newpath: /srv/data/b, proc.name: ln}
-      - {evt.type: linkat, evt.arg.oldpath: /etc/shadow, evt.arg.newpath: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: linkat, fs.path.linked: /srv/data/a, fs.path.written: /srv/data/b, proc.name: ln}
+      - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
 - macro: allowed_process_memory_reader
   condition: (never_true)
@@ -167,6 +171,29 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/status, proc.name: cat, proc.exepath: /usr/bin/cat}
+
+- macro: allowed_file_monitor
+  condition: (never_true)
+
+- rule: File accesses intercepted by unexpected program
+  desc: >
+    A shell, an interpreter or a program outside the system directories created a fanotify group. The kernel then passes
+    it descriptors of the files that other processes open, so it can read secrets without opening them.
+    False positives: virus scanners and file monitors. Add them to allowed_file_monitor.
+    What to do: list the watched files in /proc/PID/fdinfo, and treat them as disclosed.
+  condition: >
+    evt.type = fanotify_init and succeeded
+    and (is_shell or is_interpreter or not run_from_system_directory)
+    and not is_agent
+    and not allowed_file_monitor
+  output: File accesses intercepted by unexpected program | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1005]
+  examples:
+    fires:
+      - {evt.type: fanotify_init, proc.name: x, proc.exepath: /tmp/x}
+    quiet:
+      - {evt.type: fanotify_init, proc.name: fapolicyd, proc.exepath: /usr/sbin/fapolicyd}
 
 - macro: allowed_service_token_reader
   condition: (never_true)

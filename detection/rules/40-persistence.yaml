@@ -10,22 +10,27 @@
     False positives: provisioning agents and ssh-copy-id. Add them to allowed_authorized_keys_writer.
     What to do: compare the file with the keys that you manage. The login user of the process added the key.
   condition: >
-    ((file_opened_to_write and fd.name glob '*/.ssh/authorized_keys*')
-     or (file_renamed and evt.arg.newpath glob '*/.ssh/authorized_keys*')
-     or (file_opened_to_write and fd.name pmatch (/etc/ssh/authorized_keys, /etc/ssh/authorized_keys.d)))
+    ((put_into_place and (fs.path.written glob '*/.ssh/authorized_keys*' or fs.path.written pmatch (/etc/ssh/authorized_keys, /etc/ssh/authorized_keys.d)))
+     or (moved_into_place and fs.path.written endswith /.ssh))
     and not run_by_administration
     and not proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init)
     and not allowed_authorized_keys_writer
-  output: SSH login key added | file=%fd.name renamed_to=%evt.arg.newpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: SSH login key added | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1098.004]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ann/.ssh/authorized_keys, proc.name: tee}
-      - {evt.type: renameat2, evt.arg.oldpath: /tmp/k, evt.arg.newpath: /root/.ssh/authorized_keys, proc.name: mv}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: tee}
+      - {evt.type: renameat2, fs.path.removed: /tmp/k, fs.path.written: /root/.ssh/authorized_keys, proc.name: mv}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: python3}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.ssh, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/authorized_keys, proc.name: sshd}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ann/.ssh/known_hosts, proc.name: ssh}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.ssh/known_hosts, proc.name: ssh}
 
 - macro: allowed_schedule_writer
   condition: (never_true)
@@ -38,22 +43,27 @@
     allowed_schedule_writer.
     What to do: check the new job and the program that it starts.
   condition: >
-    ((file_opened_to_write and fd.name pmatch (schedule_directories))
-     or (file_renamed and evt.arg.newpath pmatch (schedule_directories))
-     or ((hard_link_created or symbolic_link_created) and (evt.arg.newpath pmatch (schedule_directories) or evt.arg.linkpath pmatch (schedule_directories))))
+    ((put_into_place and fs.path.written pmatch (schedule_directories))
+     or (moved_into_place and fs.path.written = /var/spool))
     and not run_by_administration
     and not proc.name in (cron, crond, anacron, atd)
     and not allowed_schedule_writer
-  output: Scheduled job changed | file=%fd.name renamed_to=%evt.arg.newpath link=%evt.arg.linkpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Scheduled job changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.003]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/cron.d/update, proc.name: tee}
-      - {evt.type: rename, evt.arg.oldpath: /var/spool/cron/crontabs/tmp.x, evt.arg.newpath: /var/spool/cron/crontabs/ann, proc.name: crontab}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/update, proc.name: tee}
+      - {evt.type: rename, fs.path.removed: /var/spool/cron/crontabs/tmp.x, fs.path.written: /var/spool/cron/crontabs/ann, proc.name: crontab}
+      - {evt.type: renameat2, fs.path.written: /etc/cron.d/update, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/cron.d/update, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/cron.d/update, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/cron.d/update, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/cron.d/update, proc.name: python3}
+      - {evt.type: renameat2, fs.path.written: /var/spool, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/spool/anacron/cron.daily, proc.name: anacron}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/spool/anacron/cron.daily, proc.name: anacron}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/cron.d/php, proc.name: cat}
 
 - macro: allowed_unit_writer
@@ -67,22 +77,26 @@
     reported. Add others to allowed_unit_writer.
     What to do: check ExecStart of the unit and when it was last started.
   condition: >
-    ((file_opened_to_write and fd.name pmatch (unit_directories))
-     or (file_renamed and evt.arg.newpath pmatch (unit_directories))
-     or (file_opened_to_write and fd.name glob '*/.config/systemd/user/*')
-     or (symbolic_link_created and evt.arg.linkpath pmatch (unit_directories)))
+    ((put_into_place and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
+     or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not run_by_administration
     and not (proc.name in (systemd, systemctl, systemd-executo, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine)
     and not allowed_unit_writer
-  output: Service unit or start script changed | file=%fd.name renamed_to=%evt.arg.newpath link=%evt.arg.linkpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/systemd/system/kworker.service, proc.name: bash, proc.exepath: /usr/bin/bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ann/.config/systemd/user/x.service, proc.name: vim, proc.exepath: /usr/bin/vim.basic}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/systemd/system/kworker.service, proc.name: bash, proc.exepath: /usr/bin/bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/systemd/user/x.service, proc.name: vim, proc.exepath: /usr/bin/vim.basic}
+      - {evt.type: renameat2, fs.path.written: /etc/systemd/system/x.service, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/systemd/system/x.service, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/x.service, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/systemd/system/x.service, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/systemd/system/x.service, proc.name: python3}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.config/systemd, proc.name: mv}
     quiet:
-      - {evt.type: symlinkat, evt.arg.linkpath: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl}
+      - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/systemd/system/kworker.service, proc.name: systemd}
 
 - macro: allowed_preload_writer
@@ -95,21 +109,23 @@
     False positives: some tracing and hardening products. Add them to allowed_preload_writer.
     What to do: read the file with a statically linked tool (busybox), because cat may already be manipulated.
   condition: >
-    ((file_opened_to_write and fd.name = /etc/ld.so.preload)
-     or (file_renamed and evt.arg.newpath = /etc/ld.so.preload)
-     or (hard_link_created and evt.arg.newpath = /etc/ld.so.preload)
-     or (symbolic_link_created and evt.arg.linkpath = /etc/ld.so.preload))
+    put_into_place and fs.path.written = /etc/ld.so.preload
     and not allowed_preload_writer
-  output: Loader preload file changed | file=%fd.name renamed_to=%evt.arg.newpath link=%evt.arg.linkpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Loader preload file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, mitre_privilege_escalation, T1574.006, T1014]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/ld.so.preload, proc.name: sh}
-      - {evt.type: rename, evt.arg.oldpath: /tmp/p, evt.arg.newpath: /etc/ld.so.preload, proc.name: mv}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/ld.so.preload, proc.name: sh}
+      - {evt.type: rename, fs.path.removed: /tmp/p, fs.path.written: /etc/ld.so.preload, proc.name: mv}
+      - {evt.type: renameat2, fs.path.written: /etc/ld.so.preload, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/ld.so.preload, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/ld.so.preload, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/ld.so.preload, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/ld.so.preload, proc.name: python3}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ld.so.preload, proc.name: ls}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: '/etc/ld.so.cache~', proc.name: ldconfig}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: '/etc/ld.so.cache~', proc.name: ldconfig}
 
 - macro: allowed_shell_configuration_writer
   condition: (never_true)
@@ -121,22 +137,28 @@
     What to do: compare the file with the last backup. Check for aliases of sudo and ssh, changes of PATH and background
     commands.
   condition: >
-    ((file_opened_to_write and (fd.filename in (personal_shell_configuration) or fd.name pmatch (global_shell_configuration)))
-     or (file_renamed and evt.arg.newpath pmatch (global_shell_configuration)))
+    ((put_into_place and (basename(fs.path.written) in (personal_shell_configuration) or fs.path.written pmatch (global_shell_configuration)))
+     or (moved_into_place and fs.path.written endswith /.config/fish))
     and not run_by_administration
     and not is_container_runtime
     and not proc.name in (account_tools)
     and not allowed_shell_configuration_writer
-  output: Shell start-up file changed | file=%fd.name renamed_to=%evt.arg.newpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell start-up file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ann/.bashrc, fd.filename: .bashrc, proc.name: tee}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/profile.d/z.sh, fd.filename: z.sh, proc.name: bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.bashrc, proc.name: tee}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/profile.d/z.sh, proc.name: bash}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.bashrc, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /home/ann/.bashrc, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /home/ann/.bashrc, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /home/ann/.bashrc, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /home/ann/.bashrc, proc.name: python3}
+      - {evt.type: renameat2, fs.path.written: /home/ann/.config/fish, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, fd.filename: .bashrc, proc.name: bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ben/.bashrc, fd.filename: .bashrc, proc.name: useradd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd}
 
 - macro: allowed_binary_directory_writer
   condition: (never_true)
@@ -148,25 +170,27 @@
     False positives: "make install", image builds and installers. Add them to allowed_binary_directory_writer.
     What to do: verify the package that contains the file (debsums, rpm -V) and copy the new file.
   condition: >
-    ((file_opened_to_write and fd.name pmatch (binary_directories))
-     or (file_renamed and evt.arg.newpath pmatch (binary_directories))
-     or (hard_link_created and evt.arg.newpath pmatch (binary_directories))
-     or (symbolic_link_created and evt.arg.linkpath pmatch (binary_directories))
-     or (evt.type in (mkdir, mkdirat) and succeeded and evt.arg.path pmatch (binary_directories)))
+    (put_into_place or (evt.type in (mkdir, mkdirat) and succeeded)) and fs.path.written pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
     and not allowed_binary_directory_writer
-  output: Program directory written | file=%fd.name renamed_to=%evt.arg.newpath link=%evt.arg.linkpath directory=%evt.arg.path user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /usr/bin/ssh, proc.name: cp, proc.exepath: /usr/bin/cp}
-      - {evt.type: mkdir, evt.arg.path: /usr/bin/.x, proc.name: mkdir, proc.exepath: /usr/bin/mkdir}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bin/ssh, proc.name: cp, proc.exepath: /usr/bin/cp}
+      - {evt.type: mkdir, fs.path.written: /usr/bin/.x, proc.name: mkdir, proc.exepath: /usr/bin/mkdir}
+      - {evt.type: renameat2, fs.path.written: /usr/bin/ssh, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /usr/bin/ssh, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /usr/bin/ssh, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /usr/bin/ssh, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /usr/bin/ssh, proc.name: python3}
+      - {evt.type: creat, fd.typechar: f, fs.path.written: /usr/bin/ssh, proc.name: tar}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /usr/bin/ssh.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bin/ssh.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /usr/bin/ssh, proc.name: cp, proc.exepath: /usr/bin/cp}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /usr/bindings/x, proc.name: cp, proc.exepath: /usr/bin/cp}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bindings/x, proc.name: cp, proc.exepath: /usr/bin/cp}
 
 - rule: Program removed or renamed
   desc: >
@@ -176,22 +200,20 @@
     both.
     What to do: check whether another file now has the original name.
   condition: >
-    ((file_removed and (evt.arg.path pmatch (binary_directories) or evt.arg.name pmatch (binary_directories)))
-     or (evt.type = rmdir and succeeded and evt.arg.path pmatch (binary_directories))
-     or (file_renamed and evt.arg.oldpath pmatch (binary_directories)))
+    (file_removed or file_renamed or (evt.type = rmdir and succeeded)) and fs.path.removed pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
     and not allowed_binary_directory_writer
-  output: Program removed or renamed | file=%evt.arg.path name=%evt.arg.name renamed_from=%evt.arg.oldpath renamed_to=%evt.arg.newpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
   examples:
     fires:
-      - {evt.type: unlinkat, evt.arg.name: /usr/bin/chattr, proc.name: rm, proc.exepath: /usr/bin/rm}
-      - {evt.type: rename, evt.arg.oldpath: /usr/bin/ps, evt.arg.newpath: /usr/bin/ps.original, proc.name: mv, proc.exepath: /usr/bin/mv}
+      - {evt.type: unlinkat, fs.path.removed: /usr/bin/chattr, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: rename, fs.path.removed: /usr/bin/ps, fs.path.written: /usr/bin/ps.original, proc.name: mv, proc.exepath: /usr/bin/mv}
     quiet:
-      - {evt.type: unlinkat, evt.arg.name: /usr/bin/perl.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
-      - {evt.type: unlinkat, evt.arg.name: /tmp/usr/bin/x, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: unlinkat, fs.path.removed: /usr/bin/perl.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: unlinkat, fs.path.removed: /tmp/usr/bin/x, proc.name: rm, proc.exepath: /usr/bin/rm}
 
 - macro: allowed_login_policy_writer
   condition: (never_true)
@@ -203,22 +225,28 @@
     False positives: authentication packages that were installed manually. Add them to allowed_login_policy_writer.
     What to do: verify the package that contains the file before the next login.
   condition: >
-    ((file_opened_to_write and (fd.name pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf) or fd.name glob '/*lib*/security/pam_*.so'))
-     or (file_renamed and (evt.arg.newpath pmatch (/etc/pam.d, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d) or evt.arg.newpath glob '/*lib*/security/pam_*.so')))
+    ((put_into_place and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf) or fs.path.written glob '/*lib*/security/pam_*.so'))
+     or (moved_into_place and fs.path.written = /etc/ssh))
     and not run_by_administration
     and not proc.name in (pam-auth-update, authselect, authconfig)
     and not is_container_runtime
     and not allowed_login_policy_writer
-  output: Login policy or PAM module changed | file=%fd.name renamed_to=%evt.arg.newpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Login policy or PAM module changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, mitre_defense_evasion, T1556.003, T1098]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/pam.d/sshd, proc.name: sed}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /usr/lib/x86_64-linux-gnu/security/pam_unix.so, proc.name: cp}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd, proc.name: sed}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/x86_64-linux-gnu/security/pam_unix.so, proc.name: cp}
+      - {evt.type: renameat2, fs.path.written: /etc/pam.d/sshd, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/pam.d/sshd, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/pam.d/sshd, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/pam.d/sshd, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/pam.d/sshd, proc.name: python3}
+      - {evt.type: renameat2, fs.path.written: /etc/ssh, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/pam.d/sshd, proc.name: sshd}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
 - macro: allowed_account_writer
   condition: (never_true)
@@ -230,21 +258,25 @@
     False positives: image builders and custom provisioning scripts. Add them to allowed_account_writer.
     What to do: check for accounts with user ID 0 and for lines with NOPASSWD.
   condition: >
-    ((file_opened_to_write and (fd.name in (account_files) or fd.name pmatch (/etc/sudoers.d)))
-     or (file_renamed and (evt.arg.newpath in (account_files) or evt.arg.newpath pmatch (/etc/sudoers.d))))
+    put_into_place and (fs.path.written in (account_files) or fs.path.written pmatch (/etc/sudoers.d))
     and not ((proc.name in (account_tools) or proc.name in (systemd-sysuser, systemd-firstbo, sssd, sudo, cloud-init)) and is_genuine)
     and not run_by_administration
     and not is_container_runtime
     and not allowed_account_writer
-  output: Account database changed by unexpected program | file=%fd.name renamed_to=%evt.arg.newpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001, T1548.003]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/passwd, proc.name: bash, proc.exepath: /usr/bin/bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/sudoers.d/x, proc.name: tee, proc.exepath: /usr/bin/tee}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/passwd, proc.name: bash, proc.exepath: /usr/bin/bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/x, proc.name: tee, proc.exepath: /usr/bin/tee}
+      - {evt.type: renameat2, fs.path.written: /etc/sudoers.d/x, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/sudoers.d/x, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/sudoers.d/x, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/sudoers.d/x, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/sudoers.d/x, proc.name: python3}
     quiet:
-      - {evt.type: rename, evt.arg.oldpath: /etc/passwd+, evt.arg.newpath: /etc/passwd, proc.name: usermod, proc.exepath: /usr/sbin/usermod}
+      - {evt.type: rename, fs.path.removed: /etc/passwd+, fs.path.written: /etc/passwd, proc.name: usermod, proc.exepath: /usr/sbin/usermod}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/passwd, proc.name: id, proc.exepath: /usr/bin/id}
 
 - list: expected_etc_writers
@@ -268,21 +300,26 @@
     accounts and the dynamic loader come first.
     What to do: compare the file with its last known state.
   condition: >
-    file_opened_to_write and fd.name startswith /etc/
+    put_into_place and fs.path.written startswith /etc/
     and not (proc.name in (expected_etc_writers) and is_genuine)
     and not (proc.name in (account_tools) and is_genuine)
     and not run_by_administration
     and not is_container_runtime
     and not is_agent
     and not allowed_etc_writer
-  output: File below /etc written | file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /tmp/dhclient}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /tmp/dhclient}
+      - {evt.type: renameat2, fs.path.written: /etc/hosts, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/hosts, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/hosts, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/hosts, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/hosts, proc.name: python3}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}

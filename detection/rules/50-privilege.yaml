@@ -39,19 +39,25 @@
     False positives: installers and image builds. Add them to allowed_setuid_bit. Packages are not reported.
     What to do: remove the bit and find out which users have started the program.
   condition: >
-    evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISUID
+    ((evt.type in (chmod, fchmod, fchmodat, fchmodat2, mknod, mknodat) and evt.arg.mode contains S_ISUID)
+     or (((evt.type in (open, openat, openat2) and evt.is_open_create = true) or evt.type = creat) and evt.arg.mode glob '0[4-7]???'))
+    and succeeded
     and not run_by_administration
     and not is_container_runtime
     and not allowed_setuid_bit
-  output: Setuid bit set on a file | file=%evt.arg.filename descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
   examples:
     fires:
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR|S_ISUID, proc.name: chmod}
+      - {evt.type: openat, evt.is_open_create: true, evt.arg.mode: '04755', proc.name: x}
+      - {evt.type: mknodat, evt.arg.mode: S_IXUSR|S_ISUID, proc.name: x}
+      - {evt.type: fchmodat2, evt.arg.mode: S_IXUSR|S_ISUID, proc.name: x}
     quiet:
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR, proc.name: chmod}
       - {evt.type: fchmod, evt.arg.mode: S_ISUID|S_IXUSR, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_create: true, evt.arg.mode: '0755', proc.name: x}
 
 - macro: allowed_module_loader
   condition: (never_true)

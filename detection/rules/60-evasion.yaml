@@ -13,26 +13,25 @@
     False positives: custom log rotation scripts. Add them to allowed_log_cleaner.
     What to do: check the forwarded copy of the log, especially for the hour before the alert.
   condition: >
-    ((file_opened_to_write and evt.arg.flags contains O_TRUNC and fd.name pmatch (login_and_audit_logs))
-     or (file_removed and (evt.arg.path pmatch (login_and_audit_logs) or evt.arg.name pmatch (login_and_audit_logs)))
-     or (file_renamed and evt.arg.oldpath pmatch (login_and_audit_logs))
-     or (evt.type = truncate and succeeded and evt.arg.path pmatch (login_and_audit_logs))
+    ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
+     or ((file_removed or file_renamed) and fs.path.removed pmatch (login_and_audit_logs))
      or (program_started and proc.name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.name in (log_keepers) and is_genuine and not proc.name = journalctl)
     and not proc.aname in (logrotate)
     and not run_by_administration
     and not allowed_log_cleaner
-  output: Login or audit log cleared | file=%fd.name removed=%evt.arg.path name=%evt.arg.name renamed_from=%evt.arg.oldpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
-      - {evt.type: unlinkat, evt.arg.name: /var/log/wtmp, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
+      - {evt.type: unlinkat, fs.path.removed: /var/log/wtmp, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: rename, fs.path.removed: /var/log/sedA1b2C3, fs.path.written: /var/log/auth.log, proc.name: sed}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
-      - {evt.type: rename, evt.arg.oldpath: /var/log/auth.log, evt.arg.newpath: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
+      - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
 
 - macro: allowed_history_cleaner
   condition: (never_true)
@@ -44,23 +43,23 @@
     False positives: cleanup steps of image builds. Add them to allowed_history_cleaner.
     What to do: use the alerts of the same login session to find out which commands were executed.
   condition: >
-    ((file_opened_to_write and evt.arg.flags contains O_TRUNC and fd.name glob '*/.*_history' and not fd.name glob '*/.*_history*.tmp')
-     or (file_removed and (evt.arg.path glob '*/.*_history' or evt.arg.name glob '*/.*_history' or evt.arg.path endswith /fish_history or evt.arg.name endswith /fish_history))
-     or (file_renamed and evt.arg.oldpath glob '*/.*_history')
-     or (symbolic_link_created and evt.arg.linkpath glob '*/.*_history'))
+    ((((file_opened_to_write and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
+     or (file_overwritten and basename(fs.path.written) in (.bash_history, .zsh_history))
+     or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
     and not allowed_history_cleaner
-  output: Shell history removed | file=%fd.name removed=%evt.arg.path name=%evt.arg.name renamed_from=%evt.arg.oldpath link=%evt.arg.linkpath user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
   examples:
     fires:
-      - {evt.type: unlinkat, evt.arg.name: /root/.bash_history, proc.name: rm, proc.exepath: /usr/bin/rm}
-      - {evt.type: symlinkat, evt.arg.target: /dev/null, evt.arg.linkpath: /root/.bash_history, proc.name: ln, proc.exepath: /usr/bin/ln}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /home/ann/.zsh_history, evt.arg.flags: O_TRUNC|O_WRONLY, proc.name: truncate, proc.exepath: /usr/bin/truncate}
+      - {evt.type: unlinkat, fs.path.removed: /root/.bash_history, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: symlinkat, fs.path.linked: /dev/null, fs.path.written: /root/.bash_history, proc.name: ln, proc.exepath: /usr/bin/ln}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.zsh_history, evt.arg.flags: O_TRUNC|O_WRONLY, proc.name: truncate, proc.exepath: /usr/bin/truncate}
+      - {evt.type: rename, fs.path.written: /root/.bash_history, proc.name: sed}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /root/.bash_history, evt.arg.flags: O_APPEND|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
-      - {evt.type: unlinkat, evt.arg.name: /root/notes, proc.name: rm, proc.exepath: /usr/bin/rm}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /root/.bash_history, evt.arg.flags: O_APPEND|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
+      - {evt.type: unlinkat, fs.path.removed: /root/notes, proc.name: rm, proc.exepath: /usr/bin/rm}
 
 - macro: allowed_bulk_removal
   condition: (never_true)
@@ -97,27 +96,64 @@
 
 - rule: Agent signalled or its files changed
   desc: >
-    A process sent a signal to the agent that terminates or stops it, or opened its configuration, rules or spool for
-    writing. Attackers do this to avoid detection.
+    A process sent a signal to the agent that terminates or stops it, or changed its configuration, rules or spool.
+    Attackers do this to avoid detection.
     False positives: editors and deployment tools that change rules. Add them to allowed_agent_change. SIGTERM from
     service managers is not reported.
     What to do: check whether the agent is still running. The alerts before this one are stored in the aggregator.
   condition: >
     ((evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
-     or (file_opened_to_write and fd.name pmatch (/etc/tiercel, /var/lib/tiercel)))
+     or (put_into_place and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
     and not run_by_administration
     and not allowed_agent_change
-  output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, process, filesystem, mitre_defense_evasion, T1562.001, T1562.006]
   examples:
     fires:
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGKILL, proc.name: bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /etc/tiercel/rules.d/10-site.yaml, proc.name: vim}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/rules.d/10-site.yaml, proc.name: vim}
+      - {evt.type: renameat2, fs.path.written: /var/lib/tiercel/x, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /var/lib/tiercel/x, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /var/lib/tiercel/x, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /var/lib/tiercel/x, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /var/lib/tiercel/x, proc.name: python3}
     quiet:
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGHUP, proc.name: systemctl}
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
+
+- list: trusted_names
+  items: [container_runtimes, package_manager_scripts, configuration_managers, logrotate, inetd, xinetd, tcpserver]
+
+- macro: allowed_trusted_name
+  condition: (never_true)
+
+- rule: Process took the name of a trusted program
+  desc: >
+    A process renamed itself to a container runtime, a package manager or a configuration manager, or was started with
+    such a name from a temporary directory or through a link to a shell tool. Other rules do not report the children of
+    these programs.
+    False positives: installers that run such tools from a temporary directory. Add them to allowed_trusted_name.
+    What to do: check the executable, and everything that the process and its children have done.
+  condition: >
+    ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
+      and not (proc.name in (trusted_names) and is_genuine))
+     or (program_started and proc.name in (trusted_names) and not is_genuine
+         and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or basename(proc.exepath) in (shells, offline_programs))))
+    and not allowed_trusted_name
+  output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [host, container, process, mitre_defense_evasion, T1036.005]
+  examples:
+    fires:
+      - {evt.type: prctl, evt.arg.arg2_str: dnf, proc.name: python3, proc.exepath: /usr/bin/python3.11}
+      - {evt.type: execve, proc.name: ansible, proc.exepath: /tmp/ansible}
+      - {evt.type: execve, proc.name: yum, proc.exepath: /usr/bin/bash, proc.args: -c id}
+    quiet:
+      - {evt.type: prctl, evt.arg.arg2_str: 'runc:[2:INIT]', proc.name: '6', proc.pname: runc}
+      - {evt.type: prctl, evt.arg.arg2_str: worker, proc.name: python3}
+      - {evt.type: execve, proc.name: dnf, proc.exepath: /usr/bin/python3.11, proc.args: /usr/bin/dnf update}
 
 - macro: allowed_self_tracer
   condition: (never_true)
@@ -159,3 +195,29 @@
       - {evt.type: asyncevent, evt.asynctype: path_changed, evt.arg.data: unlink /tmp/a -> /etc/passwd, proc.name: x}
     quiet:
       - {evt.type: unlink, evt.arg.path: /tmp/a, proc.name: x}
+
+- macro: allowed_long_arguments
+  condition: (never_true)
+
+- rule: Arguments too long to be checked
+  desc: >
+    A shell, a relay tool, a search tool or a program in a temporary directory was started with more than 4,096 bytes of
+    arguments. Rules see only these, so attackers pad a command line to hide the rest.
+    False positives: generated commands and long lists of files. Add them to allowed_long_arguments.
+    What to do: read /proc/PID/cmdline if the process is still running, and check its children.
+  condition: >
+    program_started and proc.is_args_truncated = true
+    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (scratch_directories))
+    and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
+    and not run_by_administration
+    and not allowed_long_arguments
+  output: Arguments too long to be checked | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: NOTICE
+  tags: [host, container, process, mitre_defense_evasion, T1027.010]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: bash, proc.is_args_truncated: true}
+    quiet:
+      - {evt.type: execve, proc.name: bash, proc.is_args_truncated: false}
+      - {evt.type: execve, proc.name: sh, proc.is_args_truncated: true, proc.pname: make}
+      - {evt.type: execve, proc.name: ld, proc.exepath: /usr/bin/ld, proc.is_args_truncated: true}

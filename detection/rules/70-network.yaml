@@ -101,7 +101,7 @@
     False positives: game and chat services on the same ports. Add them to expected_pool_client.
     What to do: check the CPU usage of the process, which is high for miners.
   condition: >
-    connection_opened
+    (connection_opened or address_changed)
     and fd.sport in (miner_pool_ports)
     and not fd.snet in (private_networks)
     and (in_container or not run_from_system_directory)
