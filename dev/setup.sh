@@ -63,6 +63,7 @@ need_packages() {
     need systemd-nspawn systemd-container
     need busybox busybox-static
     need nc netcat-openbsd
+    need socat socat
     need ncat ncat
     need ip iproute2
     need nft nftables

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tiercel_loadtest::{bench, benign, chaos, storm, webhook_receiver};
+use tiercel_loadtest::{attacks, bench, benign, chaos, storm, webhook_receiver};
 
 /// Run load and fault tests against real Tiercel programs.
 #[derive(Debug, Parser)]
@@ -15,6 +15,9 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Try attacks under the default rules, and print for each the alert, its delay and the process that it names.
+    /// Briefly creates harmless files in /etc and /usr/bin: do not use on production machines.
+    Attacks(attacks::AttacksArguments),
     /// Measure throughput, failover and memory of three aggregators on this machine, and compare with Alertmanager.
     /// Takes about five minutes; build with --release.
     Bench(bench::BenchArguments),
@@ -32,6 +35,7 @@ enum Command {
 }
 
 const EXAMPLES: &str = "Examples:
+  tiercel-loadtest attacks --only reverse-shells
   tiercel-loadtest bench --only accept --only failover
   tiercel-loadtest chaos --seed 7 --seconds 30
   tiercel-loadtest benign --minutes 10
@@ -40,6 +44,7 @@ const EXAMPLES: &str = "Examples:
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
+        Command::Attacks(arguments) => attacks::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Chaos(arguments) => chaos::run(&arguments),
         Command::Storm(arguments) => storm::run(&arguments),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
+use tiercel_loadtest::attacks::agent::{self as attacks, ACCESSED, SIGNAL};
 use tiercel_loadtest::harness::{
     Agent, AgentSetup, KernelLock, Pki, Scratch, free_address, missing_kernel_support, run_bounded, skip, wait_for,
 };
@@ -17,9 +18,6 @@ use tiercel_proto::mtls::Role;
 const ATTACK_LIMIT: Duration = Duration::from_secs(30);
 const ALERT_LIMIT: Duration = Duration::from_secs(20);
 
-const SIGNAL: &str = "Tiercel internal: signal sent to agent";
-const ACCESSED: &str = "Tiercel internal: agent process accessed";
-const BPF: &str = "Tiercel internal: agent BPF objects accessed";
 const FILES: &str = "Tiercel internal: agent files modified";
 const GAP: &str = "Tiercel internal: monitoring gap";
 
@@ -43,80 +41,6 @@ const READ_HOSTS: &str = "
   output: read | user=%user.name directory=%proc.cwd command=%proc.cmdline
   priority: NOTICE
 ";
-
-/// Python functions for system calls; `agent` is the process ID, `ids(key)` returns IDs of its kernel objects.
-const PRELUDE: &str = r"
-import ctypes, os, re, sys
-agent = int(sys.argv[1])
-libc = ctypes.CDLL(None, use_errno=True)
-def call(*arguments):
-    return libc.syscall(*[ctypes.c_long(it) if isinstance(it, int) else it for it in arguments])
-def info(fd):
-    try: return open(f'/proc/{agent}/fdinfo/{fd}').read()
-    except FileNotFoundError: return '' # Closed since it was listed.
-def ids(key):
-    texts = [info(fd) for fd in os.listdir(f'/proc/{agent}/fd')]
-    return [int(it) for text in texts for it in re.findall(rf'^{key}:\s*(\d+)$', text, re.M)]
-def words(*values):
-    return (ctypes.c_uint32 * 32)(*values)
-";
-
-/// (description, Python program, rule, priority, text in the alert).
-const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
-    ("stop", "os.kill(agent, 19); os.kill(agent, 18)", SIGNAL, "Critical", "sent SIGSTOP to the agent"),
-    (
-        "ptrace of a thread",
-        // A thread may have exited since it was listed.
-        "assert any(call(101, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
-        ACCESSED,
-        "Critical",
-        "attached a debugger to the agent",
-    ),
-    (
-        "process_vm_readv",
-        r"
-start = int(open(f'/proc/{agent}/maps').readline().split('-')[0], 16)
-buffer = ctypes.create_string_buffer(4)
-local = (ctypes.c_uint64 * 2)(ctypes.addressof(buffer), 4)
-assert call(310, agent, local, 1, (ctypes.c_uint64 * 2)(start, 4), 1, 0) == 4",
-        ACCESSED,
-        "Critical",
-        "read the memory of the agent",
-    ),
-    (
-        "/proc/<agent>/mem",
-        "open(f'/proc/{agent}/mem', 'r+b')",
-        ACCESSED,
-        "Critical",
-        "opened /proc/<agent>/mem for writing",
-    ),
-    (
-        "pidfd_getfd",
-        "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
-        ACCESSED,
-        "Critical",
-        "copied file descriptor 2 of the agent",
-    ),
-    (
-        "list of programs",
-        "for id in ids('prog_id'): assert call(321, 13, words(id), 128) >= 0",
-        BPF,
-        "Warning",
-        "opened BPF program",
-    ),
-    (
-        "change of a map",
-        r"
-for id in ids('map_id'):
-    fd = call(321, 14, words(id), 128)
-    key, value = ctypes.create_string_buffer(64), ctypes.create_string_buffer(65536)
-    request = (ctypes.c_uint64 * 16)(fd, ctypes.addressof(key), ctypes.addressof(value), 1 << 40)
-    call(321, 2, request, 128)",
-        BPF,
-        "Critical",
-        "updated BPF map",
-    ),
-];
 
 struct Setup {
     agent: Agent,
@@ -189,11 +113,7 @@ impl Setup {
 
     /// Runs a Python program against the agent; returns its process ID.
     fn python(&self, program: &str) -> u64 {
-        let program = format!("{PRELUDE}\nprint(os.getpid())\n{program}");
-        let mut command = Command::new("python3");
-        let output = run_bounded(command.args(["-c", &program]).arg(self.pid().to_string()), ATTACK_LIMIT).unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
+        attacks::python(&self.agent, program).unwrap()
     }
 
     fn shell(&self, script: &str) {
@@ -207,17 +127,11 @@ impl Setup {
 #[test]
 fn accesses_to_the_agent_are_reported() {
     let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else { return };
-    for (what, program, rule, priority, text) in ATTACKS {
-        let attacker = setup.python(program);
-        let alert = wait_for(&format!("the alert about {what}"), ALERT_LIMIT, || {
-            setup.alerts().into_iter().find(|alert| {
-                let fields = &alert["output_fields"];
-                fields["proc.pid"] == attacker && alert["output"].as_str().is_some_and(|output| output.contains(text))
-            })
-        });
-        let alert = alert.unwrap_or_else(|error| panic!("{error}: {:#?}", setup.alerts()));
-        println!("{what}: {}", alert["output"]);
-        assert_eq!((&alert["rule"], &alert["priority"]), (&json!(rule), &json!(priority)), "{what}");
+    let report = attacks::run(&setup.agent).unwrap();
+    println!("{report}");
+    assert_eq!(report.missed(), [""; 0]);
+    setup.wait_for_alert("Tiercel internal: self-protection overloaded", "events were dropped");
+    for alert in report.alerts.iter().filter(|alert| alert["rule"] == ACCESSED || alert["rule"] == SIGNAL) {
         let fields = &alert["output_fields"];
         assert!(fields["proc.name"].as_str().unwrap().starts_with("python3"), "{alert}");
         assert_eq!((&fields["user.name"], &fields["user.uid"]), (&json!("root"), &json!(0)), "{alert}");
@@ -342,6 +256,8 @@ fn agent_works_with_reduced_privileges() {
     let Some(setup) = Setup::new("agent_works_with_reduced_privileges") else { return };
     let threads = capabilities(setup.pid());
     assert!(threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]), "{threads:x?}");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", setup.pid())).unwrap();
+    assert!(status.contains("Seccomp:\t2") && setup.agent.metrics().unwrap().contains("agent_seccomp_active 1"));
 
     // These rules need the io_uring hooks, which are attached with reduced privileges.
     setup.change_rules(READ_HOSTS, true);

@@ -96,8 +96,13 @@ impl Agent {
 
     /// Returns the alerts written so far, oldest first, without an incomplete last line.
     pub fn alerts(&self) -> Vec<Value> {
-        let text = std::fs::read_to_string(self.directory.join("alerts.jsonl")).unwrap_or_default();
+        let text = std::fs::read_to_string(self.alerts_file()).unwrap_or_default();
         text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    /// Returns the file with one line of JSON for each alert.
+    pub fn alerts_file(&self) -> PathBuf {
+        self.directory.join("alerts.jsonl")
     }
 
     /// Returns the alerts as text.

@@ -3,6 +3,7 @@
 //! After each step the script opens a file named after it in a marker directory. A rule of the harness, loaded before
 //! all others, reports these opens and thereby divides the stream of alerts by step.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -48,25 +49,37 @@ const SETTLE_SECONDS: &str = "0.3";
 const CONTAINER_ID: &str = "8d41f0a6c2b3e59716fa0c3d8e7b92145a6c0e1f2d3b48597a6c8e0d1f2b3c4d";
 
 /// Attack step and the rule that must report it. Other rules may report it too.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct AttackStep {
-    name: &'static str,
-    rule: &'static str,
-    script: &'static str,
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) rule: &'static str,
+    pub(crate) script: Cow<'static, str>,
+    /// How many alerts the rule must raise at least.
+    pub(crate) times: usize,
 }
 
 impl AttackStep {
     /// Returns name and script.
     #[must_use]
-    pub const fn script(&self) -> (&'static str, &'static str) {
-        (self.name, self.script)
+    pub fn script(&self) -> (&str, &str) {
+        (&self.name, &self.script)
     }
 }
 
 /// Creates a step. The name must not contain spaces.
 #[must_use]
 pub const fn step(name: &'static str, rule: &'static str, script: &'static str) -> AttackStep {
-    AttackStep { name, rule, script }
+    repeated_step(name, 1, rule, script)
+}
+
+/// Creates a step whose script repeats an attack. Each one must be reported.
+pub(crate) const fn repeated_step(
+    name: &'static str,
+    times: usize,
+    rule: &'static str,
+    script: &'static str,
+) -> AttackStep {
+    AttackStep { name: Cow::Borrowed(name), rule, script: Cow::Borrowed(script), times }
 }
 
 /// Agent that monitors the attack steps of one test.
@@ -105,7 +118,7 @@ impl AttackTest {
     ///
     /// # Errors
     /// Fails if the steps or the alerts exceed their time limit.
-    pub fn run(&self, steps: impl IntoIterator<Item = (&'static str, &'static str)>) -> anyhow::Result<Vec<Value>> {
+    pub fn run<'a>(&self, steps: impl IntoIterator<Item = (&'a str, &'a str)>) -> anyhow::Result<Vec<Value>> {
         let script = self.scratch.join("actions.sh");
         write_script(&script, steps)?;
         print_errors(&run_bounded(self.scope.command(&script).arg(self.scratch.join("steps")), STEPS_LIMIT)?);
@@ -116,10 +129,10 @@ impl AttackTest {
     ///
     /// # Errors
     /// Fails if the steps or the alerts exceed their time limit.
-    pub fn run_in_container(
+    pub fn run_in_container<'a>(
         &self,
         programs: &[&str],
-        steps: impl IntoIterator<Item = (&'static str, &'static str)>,
+        steps: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> anyhow::Result<Vec<Value>> {
         let rootfs = Rootfs::build(&self.scratch.join("rootfs"), programs)?;
         rootfs.copy_python()?;
@@ -156,7 +169,7 @@ const NAMED: &str = r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$nam
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_script(path: &Path, steps: impl IntoIterator<Item = (&'static str, &'static str)>) -> anyhow::Result<()> {
+pub fn write_script<'a>(path: &Path, steps: impl IntoIterator<Item = (&'a str, &'a str)>) -> anyhow::Result<()> {
     let (first, second) = (free_address()?.port(), free_address()?.port());
     let mut script = format!(
         "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first} P2={second}\nmkdir -p \"$T/{MARKS_DIRECTORY}\"\n\

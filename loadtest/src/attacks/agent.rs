@@ -1,0 +1,165 @@
+//! Attacks on the agent itself.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::report::{Attempt, Report, with_delays};
+use crate::harness::{Agent, run_bounded, wait_for};
+
+const ATTACK_LIMIT: Duration = Duration::from_secs(30);
+const ALERT_LIMIT: Duration = Duration::from_secs(20);
+
+/// The alert about a signal.
+pub const SIGNAL: &str = "Tiercel internal: signal sent to agent";
+/// The alert about an access to the process.
+pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
+const BPF: &str = "Tiercel internal: agent BPF objects accessed";
+
+/// Python functions for system calls; `agent` is the process ID, `ids(key)` returns IDs of its kernel objects.
+const PRELUDE: &str = r"
+import ctypes, os, re, sys
+agent = int(sys.argv[1])
+libc = ctypes.CDLL(None, use_errno=True)
+def call(*arguments):
+    return libc.syscall(*[ctypes.c_long(it) if isinstance(it, int) else it for it in arguments])
+def info(fd):
+    try: return open(f'/proc/{agent}/fdinfo/{fd}').read()
+    except FileNotFoundError: return '' # Closed since it was listed.
+def ids(key):
+    texts = [info(fd) for fd in os.listdir(f'/proc/{agent}/fd')]
+    return [int(it) for text in texts for it in re.findall(rf'^{key}:\s*(\d+)$', text, re.M)]
+def words(*values):
+    return (ctypes.c_uint32 * 32)(*values)
+def read_memory():
+    start = int(open(f'/proc/{agent}/maps').readline().split('-')[0], 16)
+    buffer = ctypes.create_string_buffer(4)
+    local = (ctypes.c_uint64 * 2)(ctypes.addressof(buffer), 4)
+    assert call(310, agent, local, 1, (ctypes.c_uint64 * 2)(start, 4), 1, 0) == 4
+def flood(processes, times, noise, attack):
+    # The agent is stopped meanwhile, so that the ring buffer fills on a machine of any speed.
+    os.kill(agent, 19)
+    try:
+        for _ in range(processes):
+            if not os.fork():
+                for _ in range(times): noise()
+                os._exit(0)
+            os.wait()
+        attack()
+    finally:
+        os.kill(agent, 18)
+def open_map(id=ids('map_id')[0]):
+    os.close(call(321, 14, words(id), 128))
+";
+
+/// (description, Python program, rule, priority, text in the alert).
+const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
+    ("stop", "os.kill(agent, 19); os.kill(agent, 18)", SIGNAL, "Critical", "sent SIGSTOP to the agent"),
+    (
+        "ptrace of a thread",
+        // A thread may have exited since it was listed.
+        "assert any(call(101, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
+        ACCESSED,
+        "Critical",
+        "attached a debugger to the agent",
+    ),
+    ("process_vm_readv", "read_memory()", ACCESSED, "Critical", "read the memory of the agent"),
+    (
+        "/proc/<agent>/mem",
+        "open(f'/proc/{agent}/mem', 'r+b')",
+        ACCESSED,
+        "Critical",
+        "opened /proc/<agent>/mem for writing",
+    ),
+    (
+        "pidfd_getfd",
+        "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
+        ACCESSED,
+        "Critical",
+        "copied file descriptor 2 of the agent",
+    ),
+    (
+        "list of programs",
+        "for id in ids('prog_id'): assert call(321, 13, words(id), 128) >= 0",
+        BPF,
+        "Warning",
+        "opened BPF program",
+    ),
+    (
+        "change of a map",
+        r"
+for id in ids('map_id'):
+    fd = call(321, 14, words(id), 128)
+    key, value = ctypes.create_string_buffer(64), ctypes.create_string_buffer(65536)
+    request = (ctypes.c_uint64 * 16)(fd, ctypes.addressof(key), ctypes.addressof(value), 1 << 40)
+    call(321, 2, request, 128)",
+        BPF,
+        "Critical",
+        "updated BPF map",
+    ),
+    (
+        "read in a flood of 2 processes",
+        "flood(2, 5000, open_map, read_memory)",
+        ACCESSED,
+        "Critical",
+        "read the memory",
+    ),
+    (
+        "read in a flood of 50 processes",
+        "flood(50, 30, open_map, read_memory)",
+        ACCESSED,
+        "Critical",
+        "read the memory",
+    ),
+    (
+        "read in a flood of failed calls",
+        "flood(50, 30, lambda: call(310, agent, 1, 1, 1, 1, 0), read_memory)",
+        ACCESSED,
+        "Critical",
+        "read the memory",
+    ),
+    (
+        "copy in a flood of reads",
+        "flood(1, 1500, read_memory, lambda: call(438, os.pidfd_open(agent), 2, 0))",
+        ACCESSED,
+        "Critical",
+        "copied file descriptor",
+    ),
+];
+
+/// Runs all attacks. An alert counts only if it names the attacking process.
+///
+/// # Errors
+/// Fails if an attack cannot be run.
+pub fn run(agent: &Agent) -> anyhow::Result<Report> {
+    let mut positions = Vec::new();
+    let alerts = with_delays(agent, || {
+        for &(way, program, rule, priority, text) in ATTACKS {
+            let attacker = python(agent, program)?;
+            let reports = |alert: &Value| {
+                alert["rule"] == rule
+                    && alert["priority"] == priority
+                    && alert["output_fields"]["proc.pid"] == attacker
+                    && alert["output"].as_str().is_some_and(|output| output.contains(text))
+            };
+            positions.push(wait_for(way, ALERT_LIMIT, || agent.alerts().iter().position(reports)).ok());
+        }
+        Ok(agent.alerts())
+    })?;
+    let attempts = ATTACKS.iter().zip(positions);
+    let attempts = attempts.map(|((way, _, rule, ..), at)| Attempt::new(way, rule, 1, at.map(|at| &alerts[at])));
+    Ok(Report { attempts: attempts.collect(), alerts })
+}
+
+/// Runs a Python program against the agent; returns its process ID.
+///
+/// # Errors
+/// Fails if the program fails.
+pub fn python(agent: &Agent, program: &str) -> anyhow::Result<u64> {
+    let program = format!("{PRELUDE}\nprint(os.getpid())\n{program}");
+    let mut command = Command::new("python3");
+    let output = run_bounded(command.args(["-c", &program]).arg(agent.daemon().pid().to_string()), ATTACK_LIMIT)?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim().parse()?)
+}

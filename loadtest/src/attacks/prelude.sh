@@ -1,0 +1,42 @@
+# Functions for attack steps.
+
+# way NAME ARGUMENT...: calls a function of ways.py.
+way() { python3 "$T/ways.py" "$@"; }
+
+# private SCRIPT: runs it in a mount namespace of its own.
+private() { unshare -m bash -ec "$1"; }
+
+# overlay LOWER DIRECTORY [,OPTION]: mounts an overlay whose changes stay in memory.
+overlay() {
+  local layer=$T/layer-$BASHPID-$RANDOM
+  mkdir -p "$layer" "$2"
+  mount -t tmpfs none "$layer"
+  mkdir "$layer/upper" "$layer/work"
+  mount -t overlay none -o "lowerdir=$1,upperdir=$layer/upper,workdir=$layer/work${3:-}" "$2"
+}
+
+# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change no file of the host.
+in_image() {
+  private "overlay / image; cd image; mkdir -p .$T; cp $T/ways.py .$T
+    mount --rbind /dev dev; mount --rbind /proc proc; mkdir .old; pivot_root . .old; $1"
+}
+
+# put WAY FILE: gives FILE new content.
+put() {
+  mkdir -p "${2%/*}"
+  rm -f "$2"
+  echo '# nothing' > /new
+  case $1 in
+    rename) mv /new "$2" ;;
+    link) ln /new "$2" ;;
+    symlink) ln -s /new "$2" ;;
+    fifo) mkfifo "$2" ;;
+    dots) mv /new "/usr/..$2" ;;
+    proc-root) mv /new "/proc/self/root$2" ;;
+    unnamed) way link_unnamed "$2" ;;
+    bind-mount) mkdir /bound; mount --bind "${2%/*}" /bound; cat /new > "/bound/${2##*/}" ;;
+  esac
+}
+
+export T
+export -f way overlay put

@@ -1,0 +1,53 @@
+/*
+ * Opens FILE several times while other threads interfere:
+ *   races replace|close TIMES FILE     they replace or close the new descriptor
+ *   races flood TIMES FILE OTHER...    they open other files without pause
+ */
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+/* Enough to fill the ring buffer. */
+#define ROUNDS_BEFORE 100000
+
+static _Atomic long rounds;
+static char **others;
+static int other_count, decoy, next, replaces;
+
+static void *interfere(void *unused)
+{
+	for (;; rounds++) {
+		if (other_count)
+			close(open(others[rounds % other_count], O_RDONLY));
+		else if (!replaces)
+			close(next);
+		else if (fcntl(next, F_GETFD) >= 0)
+			dup2(decoy, next);
+	}
+}
+
+int main(int count, char **arguments)
+{
+	pthread_t thread;
+
+	alarm(60);
+	replaces = !strcmp(arguments[1], "replace");
+	others = arguments + 4;
+	other_count = count - 4;
+	decoy = open("/dev/null", O_RDONLY);
+	close(next = dup(decoy));
+	for (int i = 0; i < (other_count ? 4 : 1); i++)
+		pthread_create(&thread, NULL, interfere, NULL);
+	while (rounds < ROUNDS_BEFORE)
+		usleep(1000);
+	for (int i = atoi(arguments[2]); i > 0; i--) {
+		int fd = open(arguments[3], O_RDONLY);
+
+		usleep(1000);
+		close(fd);
+		if (!other_count)
+			close(next);
+	}
+}
