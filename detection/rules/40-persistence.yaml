@@ -302,6 +302,7 @@
   condition: >
     put_into_place and fs.path.written startswith /etc/
     and not (proc.name in (expected_etc_writers) and is_genuine)
+    and not (moved_into_place and proc.name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers))
     and not (proc.name in (account_tools) and is_genuine)
     and not run_by_administration
     and not is_container_runtime
@@ -323,3 +324,4 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
+      - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}

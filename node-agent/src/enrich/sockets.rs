@@ -204,3 +204,14 @@ fn unspecified_like(address: IpAddr) -> IpAddr {
         IpAddr::V6(_) => IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn multipath_tcp_is_tcp() {
+        let socket = SocketObject { family: AF_INET, kind: SOCK_STREAM, protocol: 262, ..SocketObject::default() };
+        assert_eq!(protocol(&socket), L4Protocol::Tcp);
+    }
+}
