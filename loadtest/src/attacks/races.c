@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 /* Enough to fill the ring buffer. */
-#define ROUNDS_BEFORE 100000
+#define ROUNDS_BEFORE 200000
 
 static _Atomic long rounds;
 static char **others;
