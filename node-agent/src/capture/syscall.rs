@@ -399,6 +399,8 @@ pub struct RequiredSyscalls {
     compared: bool,
     /// Whether changes of the standard streams are captured, whatever the filters are.
     streams: bool,
+    /// Whether exec events contain the environment.
+    environment: bool,
     /// Filters for system calls that no rule can match.
     filters: Arc<SyscallFilters>,
 }
@@ -436,7 +438,18 @@ impl RequiredSyscalls {
         // System calls for path comparison or the process table must not be filtered.
         let filtered = calls.calls().filter(|call| !(call.state || calls.compared && call.is_compared()));
         let filters = Arc::new(SyscallFilters::new(filtered, rules));
-        Self { streams, filters, ..calls }
+        Self { streams, filters, environment: reads_environment(rules), ..calls }
+    }
+
+    /// Sets whether exec events contain the environment.
+    #[must_use]
+    pub fn with_environment(self, environment: bool) -> Self {
+        Self { environment, ..self }
+    }
+
+    /// Returns whether exec events contain the environment.
+    pub fn has_environment(&self) -> bool {
+        self.environment
     }
 
     /// Returns the same system calls without filters.
@@ -455,7 +468,7 @@ impl RequiredSyscalls {
         for call in CALLS.iter().filter(|call| is_required(call)) {
             numbers[usize::from(call.number) / 64] |= 1 << (call.number % 64);
         }
-        Self { numbers, compared: false, streams: false, filters: Arc::default() }
+        Self { numbers, compared: false, streams: false, environment: false, filters: Arc::default() }
     }
 
     /// Returns whether path arguments are compared between start and end.
@@ -521,6 +534,17 @@ impl RequiredSyscalls {
     fn calls(&self) -> impl Iterator<Item = &'static Call> {
         CALLS.iter().filter(|call| self.contains(call.number))
     }
+}
+
+/// Returns whether a rule reads the environment of processes. It is captured only then, because it adds up to 4 KiB to each
+/// exec event.
+pub fn reads_environment(rules: &RuleSet) -> bool {
+    let has_argument = |text: &str| text.contains("arg.env") || text.contains("arg[env]");
+    rules.reads(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))
+        || rules
+            .rules()
+            .iter()
+            .any(|rule| rule.enabled && (has_argument(&rule.condition) || has_argument(&rule.output)))
 }
 
 #[cfg(test)]

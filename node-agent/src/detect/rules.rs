@@ -8,17 +8,21 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tiercel_detection::event::KindSet;
-use tiercel_detection::{LoadOptions, LoadReport, RuleFile, RuleSet};
+use tiercel_detection::rule::Diagnostic;
+use tiercel_detection::{LoadOptions, LoadReport, Matching, Priority, RuleFile, RuleSet};
 
 use super::builtin;
 use crate::capture::syscall::recorded_kinds;
 use crate::config::{CaptureSource, RulesConfig};
 
-/// Largest rule file. All official files together have 140 kB.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70 MB.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+
+/// Longest expanded condition that the cluster gets. Longer ones contain a threat feed.
+const DESCRIBED_BYTES_MAX: usize = 128 << 10;
 
 /// The result of loading rule files.
 #[derive(Debug)]
@@ -29,18 +33,17 @@ pub struct LoadedRules {
     pub report: LoadReport,
     /// The digests of the files.
     pub digests: Vec<FileDigest>,
+    /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
+    pub sha256: String,
 }
 
 impl LoadedRules {
-    /// Returns a digest of all files. The cluster uses it to compare the rules of the nodes.
-    pub fn sha256(&self) -> String {
-        let lines: Vec<_> = self.digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
-        sha256(lines.concat().as_bytes())
-    }
-
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
-        let mut document = self.rules.describe(None);
+        let mut document = self.rules.describe_conditions();
+        for items in ["rules", "macros"] {
+            document[items].as_array_mut().into_iter().flatten().for_each(shorten_condition);
+        }
         let described = document["rules"].as_array_mut().into_iter().flatten();
         for (described, rule) in described.zip(self.rules.rules()) {
             described["position"] = json!({"file": rule.position.file, "line": rule.position.line});
@@ -48,6 +51,15 @@ impl LoadedRules {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
         serde_json::to_writer(&mut gzip, &document).expect("writing to memory does not fail");
         gzip.finish().expect("writing to memory does not fail").into()
+    }
+}
+
+/// Replaces a very long condition with its digest, so that the cluster still shows whether nodes differ.
+fn shorten_condition(item: &mut Value) {
+    if let Value::String(condition) = &mut item["details"]["condition_compiled"]
+        && condition.len() > DESCRIBED_BYTES_MAX
+    {
+        *condition = format!("({} bytes, SHA-256 {})", condition.len(), sha256(condition.as_bytes()));
     }
 }
 
@@ -85,7 +97,9 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load_for(config: &RulesConfig, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
-    Ok(compile(&read_configured(config)?, config, recorded))
+    let mut files = builtin_files(config);
+    files.extend(read(&config.files)?);
+    Ok(compile(&files, config, recorded))
 }
 
 /// Returns the events that the source records; `None` for capture files.
@@ -96,18 +110,13 @@ pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
     }
 }
 
-/// Returns the default rules if they are configured, and reads the configured files.
-///
-/// # Errors
-/// If a file or directory cannot be read.
-pub(super) fn read_configured(config: &RulesConfig) -> Result<Vec<RuleFile>, ReadError> {
-    let mut files = match (config.builtin || config.files.is_empty(), config.with_audit) {
+/// Returns the default rules if they are configured.
+pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
+    match (config.builtin || config.files.is_empty(), config.with_audit) {
         (true, false) => builtin::files(),
         (true, true) => builtin::with_audit(),
         (false, _) => Vec::new(),
-    };
-    files.extend(read(&config.files)?);
-    Ok(files)
+    }
 }
 
 /// Loads rules from the text of files.
@@ -119,7 +128,11 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
         ..LoadOptions::default()
     };
     let (rules, report) = RuleSet::load(files, &options);
-    LoadedRules { rules, report, digests: digests(files) }
+    let digests = digests(files);
+    let mut lines: Vec<_> = digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
+    lines.extend((config.minimum_priority != Priority::Debug).then(|| config.minimum_priority.name().to_owned()));
+    lines.extend((config.matching == Matching::All).then(|| "all".to_owned()));
+    LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()) }
 }
 
 /// Returns the digests of the files.
@@ -127,25 +140,38 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
     files.iter().map(|file| FileDigest { name: file.name.clone(), sha256: sha256(file.text.as_bytes()) }).collect()
 }
 
-/// Returns whether a rule reads the environment of processes. It is captured only then, because it adds up to 4 KiB to each
-/// exec event.
-pub fn read_environment(rules: &RuleSet) -> bool {
-    let names = |text: &str| ["proc.env", "proc.aenv"].iter().any(|field| text.contains(field));
-    rules.rules().iter().any(|rule| rule.enabled && (names(&rule.condition) || names(&rule.output)))
-}
-
 /// Reads files. A directory stands for its `*.yaml` and `*.yml` files in alphabetical order.
 ///
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let mut files = Vec::new();
-    for path in paths {
-        for file in expand(path)? {
-            files.push(RuleFile { name: file.display().to_string(), text: read_text(&file)? });
-        }
-    }
-    Ok(files)
+    read_each(paths).into_iter().collect()
+}
+
+/// Reads files as [`read`] does, but continues after an error.
+pub(super) fn read_each(paths: &[PathBuf]) -> Vec<Result<RuleFile, ReadError>> {
+    let read_file = |file: &PathBuf| Ok(RuleFile { name: file.display().to_string(), text: read_text(file)? });
+    let read_path = |path: &PathBuf| match expand(path) {
+        Ok(files) => files.iter().map(read_file).collect(),
+        Err(error) => vec![Err(error)],
+    };
+    paths.iter().flat_map(read_path).collect()
+}
+
+/// Returns the paths, and the rule files in those that are directories.
+pub(super) fn with_contents(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let contents = paths.iter().filter(|path| path.is_dir()).flat_map(|path| expand(path).unwrap_or_default());
+    paths.iter().cloned().chain(contents).collect()
+}
+
+/// Formats a diagnostic as one line with its position.
+pub(super) fn one_line(diagnostic: &Diagnostic) -> String {
+    let location = diagnostic.locations.last().map(|location| {
+        let position = &location.position;
+        format!("{}:{}:{}: {} ", position.file, position.line, position.column, location.item_name)
+    });
+    let hint = diagnostic.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+    format!("{}{}: {}{hint}", location.unwrap_or_default(), diagnostic.code.name(), diagnostic.message)
 }
 
 fn expand(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
@@ -175,7 +201,8 @@ fn read_text(path: &Path) -> Result<String, ReadError> {
     fs::read_to_string(path).map_err(failed)
 }
 
-fn sha256(bytes: &[u8]) -> String {
+/// Returns the SHA-256 in hexadecimal.
+pub(super) fn sha256(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(64);
     for byte in Sha256::digest(bytes) {
         write!(text, "{byte:02x}").expect("writing to a string does not fail");
@@ -185,6 +212,9 @@ fn sha256(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+    use tiercel_detection::{Engine, OutputContext};
+
     use super::*;
 
     #[test]
@@ -213,10 +243,40 @@ mod tests {
             );
             let (rules, report) = RuleSet::load(&[RuleFile { name: "r.yaml".into(), text }], &LoadOptions::default());
             assert!(report.is_ok(), "{report}");
-            read_environment(&rules)
+            crate::capture::reads_environment(&rules)
         };
         assert!(check(true));
         assert!(!check(false));
+    }
+
+    /// Together the lists have more items than the YAML parser accepts by default.
+    #[test]
+    fn threat_feeds_are_loaded_and_described() {
+        let mut text = String::new();
+        for (field, pattern, more, fires, quiet) in [
+            ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
+            ("fd.snet", "10.#.9/25", "10.200.0.0/16, '::/0'", "10.200.3.200", "10.201.3.200"),
+            ("proc.name", "miner-#", "a b", "miner-0.0", "miner-0"),
+            ("proc.exepath", "/opt/#", "/", "/opt/255.255", "/opt/256.0"),
+        ] {
+            let item = |number: u32| pattern.replace('#', &format!("{}.{}", number % 256, number / 256));
+            let items = (0..1 << 16).map(item).collect::<Vec<_>>().join(", ");
+            let example = |value| format!("[{{evt.type: connect, {field}: {value}}}]");
+            text += &format!(
+                "- list: {field}s\n  items: [{items}, {more}]\n\
+                 - {{rule: {field}, desc: d, condition: evt.type = connect and {field} in ({field}s), output: o, \
+                 priority: INFO, examples: {{fires: {}, quiet: {}}}}}\n",
+                example(fires),
+                example(quiet)
+            );
+        }
+        let config = crate::config::Config::parse("", "", [], "host").unwrap().rules;
+        let loaded = compile(&[RuleFile { name: "feeds.yaml".into(), text }], &config, None);
+        assert!(loaded.report.is_ok(), "{}", loaded.report);
+        assert!(loaded.description().len() < tiercel_proto::RULES_BYTES_MAX);
+        assert!(loaded.rules.literal_paths().is_empty(), "they would displace the paths of other rules");
+        let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: Default::default() };
+        assert_eq!(Engine::new(loaded.rules, context).check_examples(), (8, Vec::new()));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, StatxFlags, makedev, open, openat2, statx};
 use rustix::io::Errno;
 
-use crate::capture::NamedFile;
+use crate::capture::{NamedFile, host_proc};
 
 /// Finds a file without opening it, so that devices and pipes are not affected.
 const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
@@ -16,7 +16,7 @@ const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// The process has just used the path, so it is in the cache of the kernel. Only a path with a symbolic link may need
 /// the server of a network file system, or any path before kernel 5.12.
 pub(super) fn resolve(pids: &[u32], path: &str) -> Option<NamedFile> {
-    let root = pids.iter().find_map(|pid| open(format!("/proc/{pid}/root"), FIND, Mode::empty()).ok())?;
+    let root = pids.iter().find_map(|pid| open(host_proc().join(format!("{pid}/root")), FIND, Mode::empty()).ok())?;
     let find = |flags| openat2(&root, path, FIND, Mode::empty(), ResolveFlags::IN_ROOT | flags);
     let (file, path) = match find(ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS) {
         Err(Errno::LOOP | Errno::INVAL) => {

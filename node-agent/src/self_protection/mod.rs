@@ -4,12 +4,15 @@ pub mod actor;
 mod file_watch;
 mod incident;
 mod incident_log;
+mod limits;
 mod monitor;
 mod offending_process;
 pub mod privileges;
 mod repair;
+mod rule_writers;
 mod run_marker;
 pub mod seccomp;
 
 pub use file_watch::FileWatch;
 pub use monitor::{Monitor, MonitorOptions};
+pub use rule_writers::RuleWriters;

@@ -7,6 +7,11 @@
     reason = "a test stops at the first failure, and reports that it is skipped"
 )]
 
+mod falco;
+mod host;
+mod outputs;
+mod rules;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -32,11 +37,20 @@ const SHADOW_RULE: &str = r#"
 /// Longest wait for a condition, also on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Where an agent runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Host,
+    /// In a container with the mounts of Falco's DaemonSet.
+    Pod,
+}
+
 /// An agent that is killed when this is dropped.
 struct Agent {
     process: Child,
     folder: tempfile::TempDir,
     port: u16,
+    place: Place,
 }
 
 impl Drop for Agent {
@@ -56,6 +70,14 @@ impl Agent {
 
     /// Starts an agent with additional configuration, in a directory that may contain files.
     fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
+        let agent = Self::launch(Place::Host, folder, process_tree, more, "");
+        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        agent
+    }
+
+    /// Starts an agent after shell commands, which run in its directory and in a new mount namespace. Returns when it
+    /// captures events.
+    fn launch(place: Place, folder: tempfile::TempDir, process_tree: u32, more: &str, commands: &str) -> Self {
         let port = free_address().unwrap().port();
         fs::create_dir_all(folder.path().join("rules.d")).unwrap();
         fs::write(folder.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
@@ -69,14 +91,22 @@ impl Agent {
         );
         fs::write(folder.path().join("agent.yaml"), config).unwrap();
         let log = fs::File::create(folder.path().join("agent.log")).unwrap();
-        let process = agent_command(&["run", "--config"])
-            .arg(folder.path().join("agent.yaml"))
-            .stdout(Stdio::null())
+        let (namespaces, container) = match place {
+            Place::Host => ("--mount", ""),
+            Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
+        };
+        let process = Command::new("unshare")
+            .args(namespaces.split(' '))
+            .args(["sh", "-ec", &format!("{commands}\n{container}\nexec \"$@\""), "sh"])
+            .args([env!("CARGO_BIN_EXE_tiercel-agent"), "run", "--config", &format!("{shown}/agent.yaml")])
+            .current_dir(&folder)
+            .env_remove("RUST_LOG")
+            .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
             .stderr(log)
             .spawn()
             .unwrap();
-        let agent = Self { process, folder, port };
-        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        let agent = Self { process, folder, port, place };
+        agent.wait("the agent has started", || agent.read("agent.log").contains("agent is ready"));
         agent
     }
 
@@ -121,8 +151,28 @@ impl Agent {
         }
     }
 
+    /// Waits until a rule has this number of alerts, and returns the last one of them.
+    #[track_caller]
+    fn nth_alert(&self, rule: &str, number: usize) -> Value {
+        self.wait(&format!("alert {number} of `{rule}`"), || self.alerts_of(rule).len() >= number);
+        self.alerts_of(rule).swap_remove(number - 1)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    fn pid(&self) -> nix::unistd::Pid {
+        let started = pid_of(&self.process);
+        if self.place == Place::Host {
+            return started;
+        }
+        let mut processes = procfs::process::all_processes().unwrap().filter_map(|process| process.ok()?.stat().ok());
+        nix::unistd::Pid::from_raw(processes.find(|process| process.ppid == started.as_raw()).unwrap().pid)
+    }
+
     fn signal(&self, signal: nix::sys::signal::Signal) {
-        nix::sys::signal::kill(pid_of(&self.process), signal).unwrap();
+        nix::sys::signal::kill(self.pid(), signal).unwrap();
     }
 
     /// Stops the agent with SIGTERM. Returns its exit status and its directory.
@@ -187,6 +237,11 @@ fn issue_identity(folder: &Path) -> String {
     let pair = authority.issue(&request).unwrap().save(folder, Role::Agent, "web-1").unwrap();
     let (ca, certificate, key) = (ca.certificate.display(), pair.certificate.display(), pair.key.display());
     format!("tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}")
+}
+
+/// Returns the places that a test runs in; none if it is skipped.
+fn places() -> Vec<Place> {
+    if can_capture() { vec![Place::Host, Place::Pod] } else { Vec::new() }
 }
 
 /// Returns whether BPF programs can be loaded. Otherwise prints that the test is skipped.
@@ -280,25 +335,24 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
 }
 
 #[test]
-fn sigusr1_reopens_the_output_file() {
+fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
+    const STATE: &str = "export STATE_DIRECTORY=$PWD";
     if !can_capture() {
         return;
     }
-    let shell = std::cell::RefCell::new(Shell::start());
-    let agent = Agent::start(shell.borrow().process.id());
-    shell.borrow_mut().run("cat /etc/shadow >/dev/null");
-    agent.wait("the first alert is written", || agent.alerts().len() == 1);
-    fs::rename(agent.path("alerts.jsonl"), agent.path("alerts.jsonl.1")).unwrap();
-    agent.signal(nix::sys::signal::Signal::SIGUSR1);
-    agent.wait("the new file is created", || {
-        agent.path("alerts.jsonl").exists() || {
-            shell.borrow_mut().run("cat /etc/shadow >/dev/null");
-            false
-        }
-    });
-    let (status, folder) = agent.stop();
-    assert_eq!(status.code(), Some(0));
-    assert!(fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap().contains("Shadow read"));
+    let mut shell = Shell::start();
+    let mut agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", STATE);
+    // The limit is lowered again after it was recorded, so that the test need not use it up.
+    shell.run(&format!("prlimit --pid {} --cpu=8", agent.pid()));
+    agent.wait("the limit is recorded", || agent.read("running").contains("\"cpu_seconds_max\":8"));
+    shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
+    agent.wait("the kernel kills the agent", || agent.get("/metrics").is_empty());
+    agent.process.wait().unwrap();
+    let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", STATE);
+    let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
+    assert!(alert["output"].as_str().unwrap().contains("its CPU time limit of"), "{alert}");
+    agent.stop();
 }
 
 #[test]
