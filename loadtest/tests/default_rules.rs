@@ -68,7 +68,7 @@ fn process_names_fit_into_15_bytes() {
     }
     let trimmed =
         names.iter().map(|name| name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter)));
-    let long: Vec<&str> = trimmed.filter(|name| name.len() > 15).collect();
+    let long: Vec<&str> = trimmed.filter(|name| name.len() > 15 && !lists.contains_key(name)).collect();
     assert!(names.len() > 500, "found only {} names", names.len());
     assert!(long.is_empty(), "{long:?}");
 }

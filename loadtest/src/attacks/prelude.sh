@@ -1,5 +1,8 @@
 # Functions for attack steps.
 
+# The steps wait for their processes, so a short pause is enough.
+SETTLE=0.05
+
 # way NAME ARGUMENT...: calls a function of ways.py.
 way() { python3 "$T/ways.py" "$@"; }
 

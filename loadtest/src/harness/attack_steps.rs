@@ -42,7 +42,8 @@ const MARK_RULE: &str = r"
 /// Marker after the last step.
 const LAST_MARK: &str = "end";
 
-/// Pause between a step and its marker, so that the agent has processed all events of the step.
+/// Pause between a step and its marker, so that the agent has processed all events of the step. A script can
+/// set another one in `SETTLE`.
 const SETTLE_SECONDS: &str = "0.3";
 
 /// ID of the container, as Docker creates them.
@@ -173,7 +174,7 @@ pub fn write_script<'a>(path: &Path, steps: impl IntoIterator<Item = (&'a str, &
     let (first, second) = (free_address()?.port(), free_address()?.port());
     let mut script = format!(
         "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first} P2={second}\nmkdir -p \"$T/{MARKS_DIRECTORY}\"\n\
-         mark() {{ sleep {SETTLE_SECONDS}; : > \"$T/{MARKS_DIRECTORY}/$1\"; }}\n{NAMED}\ncd \"$T\"\nmark start\n"
+         mark() {{ sleep ${{SETTLE:-{SETTLE_SECONDS}}}; : > \"$T/{MARKS_DIRECTORY}/$1\"; }}\n{NAMED}\ncd \"$T\"\nmark start\n"
     );
     for (name, step) in steps {
         writeln!(script, "{step}\nmark {name}")?;
