@@ -140,6 +140,8 @@ async fn serve(config: Config, file: &Path, consensus: &Handle, ingest: &Handle)
     };
     let http_servers = HttpServers { config: &config, cluster: &cluster, history: &history, agent_ca };
     let web = http_servers.serve(listeners.http_input, listeners.api, &credentials, &submitter, auth)?;
+    let (parser, spool) = (submitter.parser().clone(), web.spool.clone());
+    agents::report_rule_drift(cluster.clone(), parser, spool, agents::RULE_DRIFT_GRACE, agents.stop.clone());
     info!(node = identity.node, name = node_name(&config, &credentials), "aggregator started");
 
     // After a failure the node exits without the shutdown steps: they would use the state that failed.

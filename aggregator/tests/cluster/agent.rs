@@ -81,11 +81,16 @@ impl Agent {
         self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
     }
 
-    /// Reports the digest of rules in a heartbeat, and sends them when they are requested.
-    pub(crate) async fn send_rules(&mut self, sha256: &str, description: &[u8]) {
+    /// Reports the digest of rules in a heartbeat.
+    pub(crate) async fn report_rules(&self, sha256: &str) {
         let heartbeat = v1::Heartbeat { rules_sha256: sha256.to_owned(), ..v1::Heartbeat::default() };
         let kind = v1::forward_request::Kind::Heartbeat(heartbeat);
         self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
+    }
+
+    /// Reports the digest of rules, and sends them when they are requested.
+    pub(crate) async fn send_rules(&mut self, sha256: &str, description: &[u8]) {
+        self.report_rules(sha256).await;
         while !matches!(self.response().await.unwrap(), v1::forward_response::Kind::SendRules(_)) {}
         let kind = v1::forward_request::Kind::Rules(v1::Rules { description: description.to_vec().into() });
         self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tiercel_aggregator::agents::report_rule_drift;
+use tiercel_aggregator::ingest::MemorySpool;
 use tiercel_triage::{AgentState, Content};
 
 use crate::agent::Agent;
@@ -75,6 +77,32 @@ fn who_falls_silent_is_told_and_who_is_heard_is_not() {
             notified(&receiver).contains(&"offline alive".to_owned()).then_some(())
         })
         .await;
+    });
+}
+
+#[test]
+fn agent_that_restarts_with_other_rules_is_reported() {
+    run(async {
+        let (mut bench, receiver) = (Bench::new(1), Receiver::default());
+        for id in bench.ids() {
+            bench.start_with(id, receiver.receivers()).await;
+        }
+        let id = bench.settle().await;
+        let node = bench.node(id);
+        let (parser, spool) = (node.submitter.parser().clone(), MemorySpool::start(node.submitter.clone()));
+        report_rule_drift(node.cluster.clone(), parser, spool, Duration::from_millis(300), Default::default());
+        let mut agents = Vec::new();
+        for (name, rules) in [("database", "own"), ("web-1", "web"), ("web-2", "web"), ("web-3", "web")] {
+            let agent = Agent::connect(&bench, id, name).await.unwrap();
+            agent.report_rules(rules).await;
+            agents.push(agent);
+        }
+        wait_until("the agents to be listed", || state(&bench, id, "web-3")).await;
+        agents.pop().unwrap().leave().await;
+        wait_until("the shutdown", || state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)).await;
+        let restarted = Agent::connect(&bench, id, "web-3").await.unwrap();
+        restarted.report_rules("harmless").await;
+        wait_until("the notification", || (notified(&receiver) == ["differ web-3"]).then_some(())).await;
     });
 }
 

@@ -78,8 +78,8 @@ impl EventSources {
         detector.tick()
     }
 
-    /// Evaluates the events that are ready, and calls `handle` for each event or live batch with its alerts. Returns false if all sources
-    /// have ended.
+    /// Evaluates the events that are ready, and calls `handle` for each event or live batch with its alerts.
+    /// Returns false if all sources have ended.
     pub(super) fn evaluate(&mut self, mut handle: impl FnMut(&Position, Vec<Alert>) -> bool) -> anyhow::Result<bool> {
         let mut ended = Vec::new();
         for (index, source) in self.0.iter_mut().enumerate() {

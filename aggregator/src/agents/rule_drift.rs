@@ -1,0 +1,175 @@
+//! Reports an agent whose rules no longer are those of any other agent.
+//!
+//! Pools of nodes have different rules on purpose. So an agent is compared with one that had the same rules before, and not
+//! with the majority. Every member follows the replicated digests, so that a new leader can continue.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tiercel_detection::alert::FieldValue;
+use tiercel_detection::event::Text;
+use tiercel_detection::{Alert, Priority};
+use tiercel_raft::Cluster;
+use tiercel_triage::{Agent, AgentState, Agents, Sender, UnixMillis};
+use tokio_util::sync::CancellationToken;
+
+use crate::ingest::{MemorySpool, Parser, StoreAlerts as _};
+use crate::internal_alert;
+
+const RULE: &str = "Tiercel internal: agent rules differ";
+
+/// How long an agent may differ. The first and the last node of a rollout do.
+pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
+
+/// Comparisons in the grace period. The digest of an agent is replicated at most every 10 s.
+const CHECKS: u32 = 30;
+
+/// Compares the rules of the agents until `stop` is cancelled. Must be called inside a tokio runtime.
+pub fn report_rule_drift(
+    cluster: Cluster,
+    parser: Parser,
+    spool: MemorySpool,
+    grace: Duration,
+    stop: CancellationToken,
+) {
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        let mut drift = RuleDrift::default();
+        loop {
+            tokio::time::sleep(grace / CHECKS).await;
+            let outliers = cluster.read(|state| drift.check(state.agents(), grace, Instant::now()));
+            for outlier in outliers.into_iter().filter(|_| cluster.leads().is_ok()) {
+                match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
+                    Ok(()) => drift.set_reported(&outlier.name),
+                    Err(error) => tracing::warn!(%error, "failed to report an agent with other rules, retrying"),
+                }
+            }
+        }
+    }));
+}
+
+async fn raise(alert: &Alert, parser: &Parser, spool: &MemorySpool) -> anyhow::Result<()> {
+    let stored = parser.validate(alert, Sender::cluster())?;
+    Ok(spool.store(vec![stored]).await?)
+}
+
+/// For each listed agent, one that had the same rules.
+#[derive(Debug, Default)]
+struct RuleDrift(BTreeMap<Text, Companion>);
+
+#[derive(Debug)]
+struct Companion {
+    name: Text,
+    /// The last time at which the agent was no outlier.
+    agreed_at: Instant,
+}
+
+/// An agent that is alone with its rules, while its companion is not.
+#[derive(Debug)]
+struct Outlier {
+    name: Text,
+    sha256: Text,
+    companion: Text,
+    expected_sha256: Text,
+}
+
+impl RuleDrift {
+    /// Returns the agents that have been outliers for the grace period and were not reported yet.
+    fn check(&mut self, agents: &Agents, grace: Duration, now: Instant) -> Vec<Outlier> {
+        self.0.retain(|name, _| agents.get(name).is_some());
+        let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
+        for (name, agent) in agents.iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
+            by_digest.entry(&agent.report.rules_sha256).or_default().push(name);
+        }
+        // An agent has no digest in its first second.
+        by_digest.retain(|sha256, _| !sha256.is_empty());
+        for names in by_digest.values().filter(|names| names.len() > 1) {
+            for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
+                self.0.insert(Text::clone(name), Companion { name: Text::clone(next), agreed_at: now });
+            }
+        }
+        let users = |agent: &Agent| by_digest.get(&agent.report.rules_sha256).map_or(0, Vec::len);
+        let mut outliers = Vec::new();
+        for (name, companion) in &mut self.0 {
+            let pair = agents.get(name).zip(agents.get(&companion.name));
+            match pair.filter(|(agent, other)| users(agent) == 1 && users(other) > 1 && are_peers(agent, other)) {
+                None => companion.agreed_at = now,
+                Some((agent, other)) if now >= companion.agreed_at + grace => outliers.push(Outlier {
+                    name: name.clone(),
+                    sha256: agent.report.rules_sha256.clone(),
+                    companion: companion.name.clone(),
+                    expected_sha256: other.report.rules_sha256.clone(),
+                }),
+                Some(_) => {}
+            }
+        }
+        outliers
+    }
+
+    fn set_reported(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+}
+
+/// Returns whether nothing explains a difference between the rules of two agents. Each version has its own default rules.
+fn are_peers(agent: &Agent, other: &Agent) -> bool {
+    [agent, other].iter().all(|it| it.state == AgentState::Connected) && agent.report.version == other.report.version
+}
+
+impl Outlier {
+    fn alert(&self, now: UnixMillis) -> Alert {
+        let Self { name, sha256, companion, expected_sha256 } = self;
+        let message = format!(
+            "Agent {name} had the same rules as {companion}, and now differs from all agents. `tiercelctl rules list` \
+             shows the difference."
+        );
+        let fields = [("agent.expected_sha256", expected_sha256), ("agent.name", name), ("agent.rules_sha256", sha256)];
+        let fields = fields.map(|(key, value)| (key.into(), FieldValue::Text(value.clone()))).into();
+        Alert { hostname: name.clone(), fields, ..internal_alert::new(RULE, Priority::Warning, &message, now) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_triage::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Command, Policy, State};
+
+    use super::*;
+
+    /// Each word is one minute and has the digest of each agent: in upper case with a new version, `-` if it has stopped.
+    /// Returns the reported agents with the minute.
+    fn reported(minutes: &str) -> String {
+        let (mut state, mut drift, start) = (State::default(), RuleDrift::default(), Instant::now());
+        let mut reported = Vec::new();
+        for (minute, digests) in (0..).zip(minutes.split(' ')) {
+            let at = UnixMillis(minute * 60_000);
+            let update = |(agent, digest): (usize, char)| {
+                let (version, rules_sha256) = (digest.is_uppercase().to_string().into(), digest.to_string().into());
+                let report = AgentReport { version, rules_sha256, ..AgentReport::default() };
+                let change = if digest == '-' { AgentChange::Stopped } else { AgentChange::Heartbeat(report) };
+                AgentUpdate { agent: format!("web-{agent}").into(), last_heartbeat_at: at, change, alert: None }
+            };
+            let policy = Policy { dedup_window_ms: 1, rule_rate_per_minute: 9, rule_burst: 9, summary_interval_ms: 1 };
+            let updates = digests.char_indices().map(update).collect();
+            state.apply(Command::UpdateAgents(AgentUpdates { at, policy, updates }));
+            for outlier in drift.check(state.agents(), Duration::from_mins(2), start + Duration::from_mins(minute)) {
+                drift.set_reported(&outlier.name);
+                reported.push(format!("{}@{minute}", outlier.name));
+            }
+        }
+        reported.join(" ")
+    }
+
+    #[test]
+    fn agent_that_leaves_its_pool_is_reported_once() {
+        assert_eq!(reported("aaa axa axa axa"), "web-1@2");
+        assert_eq!(reported("aaa bba bba"), "web-2@2", "it has missed an update");
+        assert_eq!(reported("aaaabbb aaaaxbb aaaaybb"), "web-4@2", "it is in the smaller pool");
+        assert_eq!(reported("aaa a-a axa axa aaa aya aya"), "web-1@3 web-1@6", "it was restarted");
+    }
+
+    #[test]
+    fn intended_differences_are_not_reported() {
+        for minutes in ["aaab aaab aaab", "aabb aab- aab-", "aaa baa bba bbb bbb", "aaa Baa Baa", "aa ab ab"] {
+            assert_eq!(reported(minutes), "", "{minutes}");
+        }
+    }
+}
