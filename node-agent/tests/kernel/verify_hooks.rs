@@ -72,7 +72,8 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         (HASH, "4096"),
         (HASH, "65536"),
         // State of the first map, io_uring operations, parts of paths, value tests, functions of socketcall, system
-        // calls.
+        // calls. The second map with one entry selects the capture of environments.
+        (ARRAY, "1"),
         (ARRAY, "1"),
         (ARRAY, "128"),
         (ARRAY, "16"),
