@@ -211,20 +211,16 @@ structures! {
         remote_address: [u8; 16],
     }
 
-    /// The descriptors of a process.
-    Descriptors = "descriptors", 368 bytes {
-        /// The standard streams that are files.
-        files: [FileObject; 3],
-        /// The standard streams that are sockets.
-        sockets: [SocketObject; 3],
+    /// The descriptors of a process; all zero if they were not captured.
+    Descriptors = "descriptors", 16 bytes {
+        /// The standard streams: a [`FileObject`] or a [`SocketObject`], according to the length.
+        streams: [Span; 3],
         /// Number of open descriptors.
         count: u32,
-        /// 1 if present.
-        present: u32,
     }
 
     /// A successful or failed execution of a program.
-    ExecRecord = "exec_record", 624 bytes {
+    ExecRecord = "exec_record", 272 bytes {
         /// Header.
         header: RecordHeader,
         /// The task at the end of the call.
@@ -338,7 +334,7 @@ structures! {
     }
 
     /// Duplication of a descriptor.
-    DupRecord = "dup_record", 592 bytes {
+    DupRecord = "dup_record", 240 bytes {
         /// Header.
         header: RecordHeader,
         /// Arguments.

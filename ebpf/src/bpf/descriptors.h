@@ -7,9 +7,6 @@
 /* Descriptors are counted up to 4096, as in Falco. */
 #define DESCRIPTOR_WORDS_MAX 64
 
-/* The descriptors are the last member of the records that have them. */
-#define DESCRIPTORS_PART(scratch) FIXED_PART(descriptors, scratch)
-
 static __always_inline void fill_descriptor(struct file_object *out, struct socket_object *socket, struct file *file)
 {
 	if (file && is_socket(file))
@@ -18,17 +15,19 @@ static __always_inline void fill_descriptor(struct file_object *out, struct sock
 		fill_open_file(out, file);
 }
 
-__noinline int fill_stream(u64 number)
+/* Appends the file or the socket of a descriptor. The file of a closed one is not present. */
+__noinline u32 append_stream(s32 number)
 {
 	struct scratch *scratch = scratch_of_cpu();
-	struct descriptors *out;
 
-	if (!scratch || number >= STANDARD_STREAMS)
+	if (!scratch)
 		return 0;
-	KEEP_BOUND(number);
-	out = DESCRIPTORS_PART(scratch);
-	fill_descriptor(&out->files[number], &out->sockets[number], file_of_fd(number));
-	return 0;
+	__builtin_memset(&scratch->stream_file, 0, sizeof(scratch->stream_file));
+	__builtin_memset(&scratch->stream_socket, 0, sizeof(scratch->stream_socket));
+	fill_descriptor(&scratch->stream_file, &scratch->stream_socket, file_of_fd(number));
+	if (scratch->stream_socket.present)
+		return append_kernel_bytes(&scratch->stream_socket, sizeof(scratch->stream_socket));
+	return append_kernel_bytes(&scratch->stream_file, sizeof(scratch->stream_file));
 }
 
 __noinline u32 count_descriptors(void)
@@ -47,12 +46,11 @@ __noinline u32 count_descriptors(void)
 }
 
 /* Called last, so that long paths of the streams cannot displace other texts of the record. */
-static __always_inline void fill_descriptors(struct scratch *scratch)
+static __always_inline void fill_descriptors(struct descriptors *out)
 {
 	for (int number = 0; number < STANDARD_STREAMS; number++)
-		fill_stream(number);
-	DESCRIPTORS_PART(scratch)->count = count_descriptors();
-	DESCRIPTORS_PART(scratch)->present = 1;
+		out->streams[number] = span_of(append_stream(number));
+	out->count = count_descriptors();
 }
 
 /* Returns whether the call has replaced a standard stream, and the rules need to know. */

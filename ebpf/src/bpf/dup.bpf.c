@@ -14,6 +14,6 @@ __noinline int record_dup(void)
 	copy_arguments(record->arguments, scratch);
 	fill_descriptor(&record->file, &record->socket, file_made(scratch));
 	if (changes_streams(scratch))
-		fill_descriptors(scratch);
+		fill_descriptors(&record->descriptors);
 	return emit(sizeof(*record), scratch->call.plan.class);
 }

@@ -222,7 +222,7 @@ struct {
 } cgroup_accounts SEC(".maps");
 
 /* Maximum size of the fixed part of a record. */
-#define FIXED_BYTES_MAX 640
+#define FIXED_BYTES_MAX 512
 /* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
 #define TEXT_BYTES_MAX 4096
 /* Maximum start of a text. exec has six texts: file name, path, current directory, arguments, environment, cgroup. */
@@ -297,6 +297,9 @@ struct scratch {
 	struct super_block *super;
 	struct vfsmount *mount;
 	struct file_identity in_layer;
+	/* A standard stream, before it is appended. */
+	struct file_object stream_file;
+	struct socket_object stream_socket;
 	/* Uses no memory. Compilers emit BTF only for types that a map refers to, and a test compares these types. */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));

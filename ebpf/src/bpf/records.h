@@ -136,12 +136,11 @@ struct socket_object {
 
 #define STANDARD_STREAMS 3
 
-/* The descriptors of a process. Each standard stream is a file, a socket, or closed. */
+/* The descriptors of a process; all zero if they were not captured. */
 struct descriptors {
-	struct file_object files[STANDARD_STREAMS];
-	struct socket_object sockets[STANDARD_STREAMS];
+	/* A `file_object` or a `socket_object`, according to its length. */
+	struct span streams[STANDARD_STREAMS];
 	u32 count;
-	u32 present;
 };
 
 #define EXEC_WRITABLE 1

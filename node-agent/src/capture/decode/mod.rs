@@ -246,8 +246,8 @@ mod tests {
         }
 
         #[test]
-        fn truncated_records_do_not_panic(kind in 1u16..11, length in 0usize..700) {
-            let mut bytes = vec![0xffu8; 700];
+        fn truncated_records_do_not_panic(kind in 1u16..11, length in 0usize..300) {
+            let mut bytes = vec![0xffu8; 300];
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = abi::CLASS_BULK;
             bytes.truncate(length);

@@ -100,10 +100,12 @@ impl<'a> Tail<'a> {
     }
 
     pub(super) fn descriptors(&self, descriptors: &abi::Descriptors) -> Option<Box<OpenDescriptors>> {
-        (descriptors.present != 0).then(|| {
+        let streams = descriptors.streams.map(|span| self.bytes(span));
+        let file = |bytes: &[u8]| abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len());
+        (!streams[0].is_empty()).then(|| {
             Box::new(OpenDescriptors {
-                files: descriptors.files.map(|file| self.file(&file)),
-                sockets: descriptors.sockets.map(|socket| self.socket(&socket)),
+                files: streams.map(|bytes| self.file(&file(bytes)?)),
+                sockets: streams.map(|bytes| self.socket(&abi::SocketObject::read(bytes)?)),
                 count: descriptors.count,
             })
         })
