@@ -78,6 +78,7 @@ need_packages() {
     need busybox busybox-static
     [ -d /var/lib/extrausers ] || missing+=(libnss-extrausers)
     need nc netcat-openbsd
+    need socat socat
     need ncat ncat
     need ip iproute2
     need nft nftables

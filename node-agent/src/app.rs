@@ -24,7 +24,7 @@ use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
 use crate::outputs::Outputs;
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
-use crate::self_protection::{FileWatch, Monitor, MonitorOptions, RuleWriters, privileges};
+use crate::self_protection::{FileWatch, Monitor, MonitorOptions, RuleWriters, privileges, seccomp};
 use crate::shutdown::{self, Failure, GRACE_PERIOD, ShutdownReport, ShutdownSignal, Stop};
 use crate::status::{self, Check, PROGRESS_TIMEOUT, Progress, Readiness, Server, Status};
 use crate::uplink::{self, ConnectionState, Fallback, SpoolOptions, UplinkHandle, UplinkMetrics};
@@ -88,6 +88,7 @@ async fn run_stages(
     rule_writers: RuleWriters,
 ) -> anyhow::Result<()> {
     let started = Instant::now();
+    let starts_programs = config.starts_programs();
     let state_directory = config.state_directory();
     let (mut shutdown_signal, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
     shutdown::ignore_rotation_signal().context("failed to register signal handlers")?;
@@ -169,6 +170,7 @@ async fn run_stages(
         writers: self_protection.clone().map(Addr::recipient),
     };
     reloader.start().await?;
+    seccomp::restrict(starts_programs);
     let status = Status {
         readiness: supervision.readiness,
         metrics,

@@ -93,13 +93,14 @@ pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
     const TCP: u16 = 6;
     const UDP: u16 = 17;
     const ICMPV6: u16 = 58;
+    const MPTCP: u16 = 262;
     if !matches!(socket.family, AF_INET | AF_INET6) {
         return L4Protocol::Unknown;
     }
     match (socket.kind, socket.protocol) {
         (SOCK_RAW, _) => L4Protocol::Raw,
         (_, ICMP | ICMPV6) => L4Protocol::Icmp,
-        (_, TCP) | (SOCK_STREAM, 0) => L4Protocol::Tcp,
+        (_, TCP | MPTCP) | (SOCK_STREAM, 0) => L4Protocol::Tcp,
         (_, UDP) | (SOCK_DGRAM, 0) => L4Protocol::Udp,
         _ => L4Protocol::Unknown,
     }
@@ -201,5 +202,16 @@ fn unspecified_like(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn multipath_tcp_is_tcp() {
+        let socket = SocketObject { family: AF_INET, kind: SOCK_STREAM, protocol: 262, ..SocketObject::default() };
+        assert_eq!(protocol(&socket), L4Protocol::Tcp);
     }
 }

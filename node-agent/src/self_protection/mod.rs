@@ -11,6 +11,7 @@ pub mod privileges;
 mod repair;
 mod rule_writers;
 mod run_marker;
+pub mod seccomp;
 
 pub use file_watch::FileWatch;
 pub use monitor::{Monitor, MonitorOptions};

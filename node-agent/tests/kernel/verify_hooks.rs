@@ -69,10 +69,11 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
     let expected = [
         // Processes that entered a container, files named in rules, processes in scope.
         (HASH, "16384"),
-        (HASH, "2048"),
+        (HASH, "4096"),
         (HASH, "65536"),
         // State of the first map, io_uring operations, parts of paths, value tests, functions of socketcall, system
-        // calls.
+        // calls. The second map with one entry selects the capture of environments.
+        (ARRAY, "1"),
         (ARRAY, "1"),
         (ARRAY, "128"),
         (ARRAY, "16"),
