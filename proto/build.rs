@@ -5,6 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "falco/outputs.proto",
         "falco/version.proto",
         "tiercel/v1/alert.proto",
+        "tiercel/v1/bundle.proto",
         "tiercel/v1/ingest.proto",
         "tiercel/v1/raft.proto",
     ];

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Usage: build.sh
-# Builds target/debug/tiercel-aggregator-next, the aggregator of a release with format 2, and prints its path.
+# Builds target/debug/tiercel-aggregator-next, the aggregator of a release with the next format, and prints its path.
 set -euo pipefail
 
 readonly here=$(cd "$(dirname "$0")" && pwd)
@@ -14,7 +14,7 @@ sources=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
   Cargo.lock aggregator detection proto libs loadtest/upgrade | xargs -0 sha256sum 2> /dev/null | sha256sum)
 if [ ! -x "$program" ] || [ "$sources" != "$(cat "$program.sources" 2> /dev/null)" ]; then
   copy_sources
-  patch --silent -d "$copy" -p1 < "$here/format-2.patch"
+  patch --silent -d "$copy" -p1 < "$here/next-format.patch"
   (cd "$copy" && CARGO_TARGET_DIR=$root/target cargo build --quiet --bin tiercel-aggregator-next) >&2
   rm -rf "$copy"
   echo "$sources" > "$program.sources"

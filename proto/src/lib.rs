@@ -1,8 +1,10 @@
-//! Protocols between agents and aggregators: messages, alert IDs, error codes and mutual TLS. Also Falco's gRPC API.
+//! Protocols between agents and aggregators: messages, alert IDs, rule bundles, error codes and mutual TLS. Also Falco's
+//! gRPC API.
 //!
 //! No other crate encodes these messages, and only [`mtls`] configures TLS. There is no plaintext mode between agents
 //! and aggregators or between members of the cluster.
 
+pub mod bundle;
 pub mod convert;
 pub mod envelope;
 pub mod error;

@@ -12,7 +12,7 @@ use super::auth::Sender;
 use super::silences::apply_user_action;
 use super::{Api, ApiError};
 use tiercel_notify::rfc3339;
-use tiercel_triage::{Agent, AgentState, Agents, UserAction};
+use tiercel_triage::{Agent, AgentState, State, UserAction};
 
 /// Query of the list.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -56,7 +56,7 @@ pub(super) async fn list(
     let text = selection.q.as_deref().unwrap_or_default().to_lowercase();
     let mut document = rest::Agents::default();
     api.view.read(&mut |cluster| {
-        let majority = Majority::of(cluster.agents());
+        let majority = Majority::of(cluster);
         let mut rows: Vec<_> = cluster
             .agents()
             .iter()
@@ -64,7 +64,7 @@ pub(super) async fn list(
                 state.is_none_or(|state| agent.state == state) && name.to_lowercase().contains(&text)
             })
             .map(|(name, agent)| {
-                let differences = majority.differences(agent);
+                let differences = majority.differences(name, agent);
                 let is_fine = differences.is_empty() && agent.report.missing.is_empty();
                 ((agent.state, is_fine, &**name), differences, agent)
             })
@@ -78,7 +78,8 @@ pub(super) async fn list(
         let next_cursor = rows.last().filter(|_| has_more).map(|(place, ..)| cursor_text(*place));
         let count = |state| cluster.agents().iter().filter(|(_, agent)| agent.state == state).count();
         let counts = AgentState::ALL.map(|state| (state.name().to_owned(), count(state))).into();
-        let agents = rows.iter().map(|((_, _, name), differences, agent)| describe(name, agent, differences)).collect();
+        let agents =
+            rows.iter().map(|((_, _, name), differences, agent)| describe(cluster, name, agent, differences)).collect();
         document = rest::Agents { agents, total, counts, next_cursor };
     });
     Ok(web::Json(document))
@@ -88,8 +89,8 @@ pub(super) async fn list(
 pub(super) async fn show(api: web::Data<Api>, name: web::Path<String>) -> Result<web::Json<rest::Agent>, ApiError> {
     let mut found = None;
     api.view.read(&mut |cluster| {
-        let agents = cluster.agents();
-        found = agents.get(&name).map(|agent| describe(&name, agent, &Majority::of(agents).differences(agent)));
+        let agent = cluster.agents().get(&name);
+        found = agent.map(|agent| describe(cluster, &name, agent, &Majority::of(cluster).differences(&name, agent)));
     });
     let missing = || ApiError::NotFound {
         message: format!("unknown agent {name}"),
@@ -116,7 +117,7 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
     })
 }
 
-fn describe(name: &str, agent: &Agent, differences: &[&'static str]) -> rest::Agent {
+fn describe(cluster: &State, name: &str, agent: &Agent, differences: &[&'static str]) -> rest::Agent {
     let report = &agent.report;
     let dropped = report.dropped_by_class.iter().filter(|(_, count)| **count > 0);
     rest::Agent {
@@ -127,6 +128,7 @@ fn describe(name: &str, agent: &Agent, differences: &[&'static str]) -> rest::Ag
         kernel: report.kernel.to_string(),
         boot_id: report.boot_id.to_string(),
         rules_sha256: report.rules_sha256.to_string(),
+        rule_bundle: Some(cluster.rule_bundles().report_of(name).active).filter(|version| *version > 0),
         programs_sha256: report.programs_sha256.to_string(),
         missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
         not_monitored: report.not_monitored.iter().map(ToString::to_string).collect(),
@@ -142,25 +144,28 @@ fn describe(name: &str, agent: &Agent, differences: &[&'static str]) -> rest::Ag
 
 /// How often each value occurs among agents that should have the same one.
 struct Majority<'a> {
-    rules: Votes<(), &'a Text>,
+    cluster: &'a State,
+    /// By the version of the rule bundle that the agents must use.
+    rules: Votes<u64, &'a Text>,
     /// The same agent loads the same programs for the same rules on the same kernel.
     programs: Votes<[&'a Text; 3], &'a Text>,
 }
 
 impl<'a> Majority<'a> {
-    fn of(agents: &'a Agents) -> Self {
-        let mut majority = Self { rules: Votes::default(), programs: Votes::default() };
-        for (_, agent) in agents.iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
-            majority.rules.count((), &agent.report.rules_sha256);
+    fn of(cluster: &'a State) -> Self {
+        let mut majority = Self { cluster, rules: Votes::default(), programs: Votes::default() };
+        for (name, agent) in cluster.agents().iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
+            majority.rules.count(cluster.rule_bundles().report_of(name).assigned, &agent.report.rules_sha256);
             majority.programs.count(build(agent), &agent.report.programs_sha256);
         }
         majority
     }
 
     /// Returns the values in which the agent differs from most others.
-    fn differences(&self, agent: &Agent) -> Vec<&'static str> {
+    fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
         let report = &agent.report;
-        let rules = self.rules.is_odd(&(), &&report.rules_sha256).then_some("rules");
+        let bundle = self.cluster.rule_bundles().report_of(name).assigned;
+        let rules = self.rules.is_odd(&bundle, &&report.rules_sha256).then_some("rules");
         let programs = self.programs.is_odd(&build(agent), &&report.programs_sha256).then_some("programs");
         rules.into_iter().chain(programs).collect()
     }

@@ -10,6 +10,7 @@ mod alerts;
 mod assets;
 mod audit;
 mod auth;
+mod bundles;
 mod cluster;
 mod conditions;
 mod config;

@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::auth::{self, Permission};
 use super::endpoint::Endpoint;
 use super::{
-    ApiError, acknowledgements, agent_tokens, agents, alerts, audit, cluster, conditions, config, elsewhere, events,
-    explain, export, findings, notes, notifications, openapi, processes, readiness, receivers, rules, search, session,
-    silences, sso, status, stream, users, views,
+    ApiError, acknowledgements, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config, elsewhere,
+    events, explain, export, findings, notes, notifications, openapi, processes, readiness, receivers, rules, search,
+    session, silences, sso, status, stream, users, views,
 };
 
 /// Prefix of [`v1`].
@@ -24,7 +24,7 @@ pub(super) const V2: &str = "/api/v2";
 pub(super) fn v1() -> Vec<Endpoint> {
     use Permission::{
         Acknowledge, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers, ManageNotifications,
-        ManageOwnAccount, ManageUsers, Public, Read,
+        ManageOwnAccount, ManageRules, ManageUsers, Public, Read,
     };
     let (get, post, delete) = (Method::GET, Method::POST, Method::DELETE);
     vec![
@@ -82,6 +82,11 @@ pub(super) fn v1() -> Vec<Endpoint> {
         Endpoint::new(get.clone(), "/routes", Read, explain::list),
         Endpoint::new(get.clone(), "/routes/test", Read, explain::past).obeying_scope(),
         Endpoint::new(post.clone(), "/routes/test", Read, explain::posted).obeying_scope(),
+        Endpoint::new(get.clone(), "/rule-bundles", Read, bundles::list),
+        Endpoint::new(post.clone(), "/rule-bundles", ManageRules, bundles::push),
+        Endpoint::new(get.clone(), "/rule-bundles/{version}/diff", Read, bundles::diff),
+        Endpoint::new(post.clone(), "/rule-bundles/{version}/release", ManageRules, bundles::release),
+        Endpoint::new(post.clone(), "/rule-bundles/{version}/rollback", ManageRules, bundles::rollback),
         Endpoint::new(get.clone(), "/rules", Read, rules::list),
         Endpoint::new(get.clone(), "/rules/{name}", Read, rules::show),
         Endpoint::new(get.clone(), "/session", Read, session::show).obeying_scope(),

@@ -901,6 +901,18 @@ async fn rules_show_how_agents_differ() {
 }
 
 #[actix_web::test]
+async fn rule_bundles_need_a_finalized_upgrade() {
+    let server = TestServer::open(0, None);
+    let mut state = State::default();
+    state.apply(Command::InitCluster { cluster_id: uuid::Uuid::nil(), format: 1, link_key: LinkKey([0; 32]) });
+    *server.cluster.state.lock().unwrap() = state;
+    let (status, body) =
+        answer(server.operator().post(format!("{}/api/v1/rule-bundles/1/release", server.url)).json(&json!({}))).await;
+    assert_eq!(status, StatusCode::CONFLICT);
+    assert!(body.to_string().contains("tiercelctl cluster finalize-upgrade"), "{body}");
+}
+
+#[actix_web::test]
 async fn preview_counts_what_matchers_would_have_held_back() {
     let server = TestServer::open(12, None);
     server.cluster.admit(12);
@@ -1037,6 +1049,7 @@ async fn every_route_requires_its_permission() {
             | Permission::ManageAgents
             | Permission::ManageMembers
             | Permission::ManageConfig
+            | Permission::ManageRules
             | Permission::Backup
             | Permission::FinalizeUpgrade => ClientRole::Admin,
         };

@@ -2,6 +2,7 @@
 
 mod actor;
 mod batcher;
+mod bundles;
 mod heartbeats;
 mod memory_spool;
 mod no_quorum_report;

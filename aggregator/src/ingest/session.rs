@@ -10,11 +10,12 @@ use tiercel_detection::event::Text;
 use tiercel_proto::envelope::{Generation, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::v1;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, trace, warn};
 
+use super::bundles::BundleSync;
 use super::stats::add;
 use super::submit::AlertSubmitter;
 use super::{heartbeats, rules};
@@ -48,6 +49,8 @@ pub(super) struct Session {
     report: AgentReport,
     /// Whether the agent was asked for its rules.
     awaits_rules: bool,
+    /// From the last heartbeat, for [`BundleSync`].
+    bundle_status: watch::Sender<Option<v1::BundleStatus>>,
 }
 
 /// The lane that a response refers to.
@@ -69,12 +72,20 @@ impl Session {
             hello: v1::Hello::default(),
             report: AgentReport::default(),
             awaits_rules: false,
+            bundle_status: watch::Sender::default(),
         }
     }
 
     /// Serves the stream until the agent closes it or the node stops. Submitted batches are answered first.
     pub(super) async fn run(mut self, requests: Requests, stop: CancellationToken) {
         add(&self.submitter.counts.streams, 1);
+        let bundles = BundleSync {
+            cluster: self.submitter.cluster.clone(),
+            agent: self.node.clone(),
+            responses: self.responses.downgrade(),
+            permits: self.submitter.bundle_permits.clone(),
+        };
+        tokio::spawn(bundles.run(self.bundle_status.subscribe()));
         let end = self.serve(requests, stop).await;
         self.submitter.counts.streams.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
         match end {
@@ -125,6 +136,7 @@ impl Session {
                 self.record_heartbeat(false);
                 self.send_members();
                 self.request_rules();
+                self.bundle_status.send_replace(heartbeat.bundle);
                 if self.submitter.heartbeats().is_cut_off(Instant::now()) {
                     return Err(Status::unavailable("this member cannot reach the leader; connect to another member"));
                 }
@@ -215,7 +227,8 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
         Some(
             v1::forward_response::Kind::Retry(_)
             | v1::forward_response::Kind::Members(_)
-            | v1::forward_response::Kind::SendRules(_),
+            | v1::forward_response::Kind::SendRules(_)
+            | v1::forward_response::Kind::UseBundle(_),
         )
         | None => add(&counts.deferred, 1),
     }

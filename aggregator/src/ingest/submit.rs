@@ -7,9 +7,10 @@ use actix::{Actor as _, Addr, Arbiter, ArbiterHandle};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tiercel_proto::v1;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::actor::{BatcherActor, Drain, ReplyHandle, Submit};
+use super::bundles;
 use super::heartbeats::HeartbeatBuffer;
 use super::parse::Parser;
 use super::proposer::Proposer;
@@ -28,6 +29,7 @@ pub struct AlertSubmitter {
     pub(super) counts: Arc<Counts>,
     heartbeats: Arc<HeartbeatBuffer>,
     pub(super) rule_requests: RuleRequests,
+    pub(super) bundle_permits: Arc<Semaphore>,
     pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
 
@@ -46,7 +48,8 @@ pub fn start_in(arbiter: &ArbiterHandle, cluster: Cluster, parser: Parser) -> Al
     let actor = BatcherActor::new(proposer, counts.clone());
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
     let (parser, rule_requests) = (Arc::new(parser), RuleRequests::default());
-    AlertSubmitter { batcher, cluster, parser, counts, heartbeats, rule_requests, no_quorum }
+    let bundle_permits = Arc::new(Semaphore::new(bundles::CHANGES_MAX));
+    AlertSubmitter { batcher, cluster, parser, counts, heartbeats, rule_requests, bundle_permits, no_quorum }
 }
 
 impl AlertSubmitter {

@@ -121,7 +121,7 @@ impl Agent {
                     });
                 }
                 v1::forward_response::Kind::Members(notified) => self.members = notified,
-                v1::forward_response::Kind::SendRules(_) => {}
+                v1::forward_response::Kind::SendRules(_) | v1::forward_response::Kind::UseBundle(_) => {}
             }
         }
     }

@@ -11,7 +11,7 @@ use tiercel_detection::event::Text;
 use super::{Policy, StoredAlert, UnixMillis};
 
 /// Limit for listed agents: the same as for spools, at about 600 bytes each. Further agents are counted, not listed.
-const AGENTS_MAX: usize = 100_000;
+pub(crate) const AGENTS_MAX: usize = 100_000;
 
 /// How long an agent is listed after a clean shutdown. Nodes are often short-lived.
 const STOPPED_SHOWN_MS: u64 = 24 * 3_600_000;

@@ -23,7 +23,7 @@ pub enum UserActionError {
     /// Another object has this name.
     #[error("this name is already in use")]
     Exists,
-    /// The user was disabled or changed his password while he logged in.
+    /// The object is not in the expected state, such as a user who was disabled while he logged in.
     #[error("the user has changed meanwhile")]
     Outdated,
 }

@@ -1,4 +1,4 @@
 //! The number of the stored format; [`codec`](crate::codec) describes how to add one.
 
 /// The newest format that this release reads and writes.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;

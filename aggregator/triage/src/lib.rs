@@ -33,6 +33,7 @@ mod rate_limit_summaries;
 mod rate_limits;
 mod receiver_sets;
 mod route;
+mod rule_bundles;
 mod rule_sets;
 mod silences;
 mod spreads;
@@ -70,6 +71,7 @@ pub use notification::{
 };
 pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
+pub use rule_bundles::{BUNDLES_FORMAT, Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage};
 pub use rule_sets::{RuleSet, RuleSets};
 pub use silences::{Matchers, Silence, SilenceState};
 pub use state::{

@@ -5,7 +5,8 @@ use tiercel_detection::event::Text;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, Change, NewConfig, NewStatus, Note, NotificationId, RuleSet, Silence, View,
+    AccountChange, AgentTokenChange, BundleChange, Change, NewConfig, NewStatus, Note, NotificationId, RuleSet,
+    Silence, View,
 };
 
 /// An action of a user.
@@ -66,4 +67,6 @@ pub enum UserAction {
     ChangeAgentToken(AgentTokenChange),
     /// Adds a change to the audit log that was made outside the replicated state, such as a backup.
     Record(Change),
+    /// Changes the rule bundles. New in format 2.
+    ChangeBundles(BundleChange),
 }

@@ -266,7 +266,7 @@ impl Storm {
             Response::Members(members) if !members.addresses.is_empty() => {
                 self.aggregators = members.addresses;
             }
-            Response::Members(_) | Response::SendRules(_) => {}
+            Response::Members(_) | Response::SendRules(_) | Response::UseBundle(_) => {}
         }
         Some(())
     }

@@ -16,13 +16,14 @@ use super::fallback::Fallback;
 use super::metrics::{NodeReport, UplinkStatus};
 use super::renewal::Renewal;
 use super::spool::{Spool, SpoolError};
-use super::worker::{COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
+use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
 
 /// The running uplink. It stops when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct UplinkHandle {
     commands: mpsc::Sender<WorkerCommand>,
     status: SharedStatus,
+    bundles: BundleExchange,
     credentials: Credentials,
 }
 
@@ -43,6 +44,11 @@ impl UplinkHandle {
     /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink has stopped.
     pub fn try_report(&self, report: NodeReport) -> bool {
         self.commands.try_send(WorkerCommand::Report(report)).is_ok()
+    }
+
+    /// Returns the messages about rule bundles.
+    pub fn bundles(&self) -> BundleExchange {
+        self.bundles.clone()
     }
 
     /// Returns the counters and the state of the connection.
@@ -110,7 +116,8 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
     let worker = Worker::new(spool, fallback, &config, worker_inbox, connection);
-    let handle = UplinkHandle { commands, status: worker.status(), credentials: credentials.clone() };
+    let handle =
+        UplinkHandle { commands, status: worker.status(), bundles: worker.bundles(), credentials: credentials.clone() };
     let renewal = Renewal {
         credentials: credentials.clone(),
         files: config.tls,

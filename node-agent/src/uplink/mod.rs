@@ -24,3 +24,4 @@ pub use fallback::Fallback;
 pub use handle::{StartError, UplinkHandle, start};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
 pub use spool::SpoolOptions;
+pub use worker::BundleExchange;

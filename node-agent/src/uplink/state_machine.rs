@@ -44,6 +44,8 @@ pub(super) enum Input {
     },
     /// The requested connection is established.
     Connected,
+    /// The cluster should get the next heartbeat now.
+    StatusChanged,
     /// The requested connection failed or was closed.
     Disconnected {
         /// Determines the delay before the reconnect.
@@ -195,6 +197,12 @@ impl StateMachine {
             Input::Tick { unsent } => self.tick(unsent, now),
             Input::Connected => {
                 self.phase = Phase::Connected { progress_at: now, heartbeat_at: now };
+                Vec::new()
+            }
+            Input::StatusChanged => {
+                if let Phase::Connected { heartbeat_at, .. } = &mut self.phase {
+                    *heartbeat_at = now;
+                }
                 Vec::new()
             }
             Input::Disconnected { jitter } => self.disconnected(jitter, now),

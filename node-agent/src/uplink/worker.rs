@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tiercel_detection::Alert;
 use tiercel_proto::v1::{self, forward_request, forward_response};
 use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::UplinkConfig;
 use super::connection::{Attempt, ConnectionCommand, ConnectionEvent};
@@ -43,6 +43,25 @@ pub(super) enum WorkerCommand {
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
+/// The latest messages about rule bundles in both directions. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct BundleExchange {
+    wanted: watch::Sender<Option<v1::UseBundle>>,
+    status: watch::Sender<Option<v1::BundleStatus>>,
+}
+
+impl BundleExchange {
+    /// Returns the last message of the cluster.
+    pub fn wanted(&self) -> Option<v1::UseBundle> {
+        self.wanted.borrow().clone()
+    }
+
+    /// Sets the status in heartbeats. A change is sent without waiting for the next one.
+    pub fn report(&self, status: v1::BundleStatus) {
+        self.status.send_if_modified(|known| known.replace(status) != *known);
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Worker {
     spool: Spool,
@@ -54,6 +73,8 @@ pub(super) struct Worker {
     counters: Counters,
     attempt: Attempt,
     report: NodeReport,
+    bundles: BundleExchange,
+    bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
     flushes: Vec<(Instant, oneshot::Sender<u64>)>,
     sync_at: Instant,
     has_unsynced_critical: bool,
@@ -93,6 +114,7 @@ impl Worker {
             rejected: 0,
             connection: ConnectionState::Disconnected { reason: None },
         };
+        let bundles = BundleExchange::default();
         Self {
             status: Arc::new(Mutex::new(counters.status(&spool, now))),
             spool,
@@ -103,6 +125,8 @@ impl Worker {
             counters,
             attempt: Attempt(0),
             report: NodeReport::default(),
+            bundle_status: bundles.status.subscribe(),
+            bundles,
             flushes: Vec::new(),
             sync_at: now + SYNC_INTERVAL,
             has_unsynced_critical: false,
@@ -119,6 +143,10 @@ impl Worker {
         Arc::clone(&self.status)
     }
 
+    pub(super) fn bundles(&self) -> BundleExchange {
+        self.bundles.clone()
+    }
+
     /// Runs until the last [`UplinkHandle`](super::UplinkHandle) is dropped, then writes all alerts to disk.
     pub(super) async fn run(mut self) {
         loop {
@@ -130,6 +158,9 @@ impl Worker {
             }
             let now = Instant::now();
             self.sync(now);
+            if self.bundle_status.borrow_and_update().has_changed() {
+                self.apply(Input::StatusChanged, now);
+            }
             self.send_all(now);
             if let Some(fallback) = &mut self.fallback {
                 fallback.tick(&mut self.spool, now);
@@ -237,6 +268,10 @@ impl Worker {
                     true => Input::Superseded,
                     false => Input::Members { addresses: members.addresses },
                 })
+            }
+            forward_response::Kind::UseBundle(wanted) => {
+                self.bundles.wanted.send_replace(Some(wanted));
+                None
             }
             forward_response::Kind::SendRules(v1::SendRules {}) => {
                 let description = self.report.rules.clone();
@@ -379,6 +414,7 @@ impl Worker {
             programs_sha256: report.programs_sha256,
             not_monitored: report.not_monitored.into_iter().map(str::to_owned).collect(),
             dropped_by_class: report.dropped_by_class.into_iter().map(class_drops).collect(),
+            bundle: self.bundle_status.borrow().clone(),
         }
     }
 

@@ -40,6 +40,8 @@ pub struct Agent {
     pub boot_id: String,
     /// SHA-256 of the rules.
     pub rules_sha256: String,
+    /// Version of its rule bundle. Absent if it uses the rules in its configuration.
+    pub rule_bundle: Option<u64>,
     /// SHA-256 of the BPF programs.
     pub programs_sha256: String,
     /// Hooks that could not be attached.

@@ -7,6 +7,7 @@ mod accounts;
 mod acknowledgements;
 mod agents;
 mod alerts;
+mod bundles;
 mod cluster;
 mod config;
 mod findings;
@@ -24,6 +25,7 @@ pub use accounts::{
 pub use acknowledgements::{Acknowledged, Acknowledgement, NewAcknowledgement};
 pub use agents::{Agent, AgentAdded, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken};
 pub use alerts::{Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, RouteTest, Sender};
+pub use bundles::{NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles};
 pub use cluster::{
     Addresses, AuditEntry, AuditLog, Author, Force, HealthReport, NewMember, NodeHealth, Replacement, Response,
     Snapshot, TransferTarget,

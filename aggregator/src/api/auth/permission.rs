@@ -27,6 +27,8 @@ pub(in crate::api) enum Permission {
     ManageMembers,
     /// Read and change the shared configuration, which can contain secrets.
     ManageConfig,
+    /// Push, release and withdraw rule bundles.
+    ManageRules,
     /// Download the replicated state, and write snapshots.
     Backup,
     /// Enable what a new version adds, which excludes older versions.
@@ -47,6 +49,7 @@ const ADDED: [(ClientRole, &[Permission]); 3] = [
             Permission::ManageAgents,
             Permission::ManageMembers,
             Permission::ManageConfig,
+            Permission::ManageRules,
             Permission::Backup,
             Permission::FinalizeUpgrade,
         ],
@@ -79,6 +82,7 @@ impl Permission {
             Self::ManageAgents => "manage_agents",
             Self::ManageMembers => "manage_members",
             Self::ManageConfig => "manage_config",
+            Self::ManageRules => "manage_rules",
             Self::Backup => "backup",
             Self::FinalizeUpgrade => "finalize_upgrade",
         }

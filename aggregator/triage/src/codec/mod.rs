@@ -5,19 +5,20 @@
 //! finalize-upgrade` raises it to [`FORMAT`]. So members of both releases work together, and one that was upgraded can be
 //! downgraded until then.
 //!
-//! To change a stored type after a release, for example from format 1 to 2 (`loadtest/upgrade/format-2.patch` is a complete
-//! example):
+//! Format 2 adds rule bundles. To change a stored type after a release, for example from format 2 to 3
+//! (`loadtest/upgrade/next-format.patch` is a complete example):
 //!
 //! 1. Raise [`FORMAT`].
 //! 2. Implement both functions of [`Stored`] for each type that contains the changed one. If the bytes cannot be converted
-//!    directly, copy the old type to `codec/v1.rs` and convert between the two. A command that format 1 does not have is an
+//!    directly, copy the old type to `codec/v2.rs` and convert between the two. A command that format 2 does not have is an
 //!    error there.
-//! 3. Until [`State::format`](crate::State::format) is 2, apply commands exactly as the previous release does.
+//! 3. Until [`State::format`](crate::State::format) is 3, apply commands exactly as the previous release does.
 //! 4. Write the files of the new format: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p tiercel-triage codec`.
 
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use super::format::FORMAT;
-use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
+use super::{Author, BUNDLES_FORMAT, Batch, Command, HeartbeatReport, State, UserAction};
 
 /// This release, as files name it.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -43,11 +44,51 @@ pub trait Stored: Serialize + DeserializeOwned {
     }
 }
 
-impl Stored for State {}
-impl Stored for Command {}
-impl Stored for (Author, UserAction) {}
+/// The end of a state without rule bundles: two empty maps. Format 1 ends before them.
+const NO_BUNDLES: [u8; 2] = [0, 0];
+
+impl Stored for State {
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = postcard::to_stdvec(self)?;
+        if format < BUNDLES_FORMAT {
+            bytes.truncate(bytes.len() - postcard::to_stdvec(self.rule_bundles())?.len());
+        }
+        Ok(bytes)
+    }
+
+    fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
+        let mut bytes = Cow::Borrowed(bytes);
+        if format < BUNDLES_FORMAT {
+            bytes = [&*bytes, &NO_BUNDLES].concat().into();
+        }
+        Ok(postcard::from_bytes(&bytes)?)
+    }
+}
+
+impl Stored for Command {
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        if let Self::UserAction { action, .. } = self {
+            check_action(action, format)?;
+        }
+        Ok(postcard::to_stdvec(self)?)
+    }
+}
+
+impl Stored for (Author, UserAction) {
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        check_action(&self.1, format)?;
+        Ok(postcard::to_stdvec(self)?)
+    }
+}
+
 impl Stored for Vec<Batch> {}
 impl Stored for Vec<HeartbeatReport> {}
+
+/// Returns an error if the format does not have the action.
+fn check_action(action: &UserAction, format: u32) -> Result<(), CodecError> {
+    let is_new = matches!(action, UserAction::ChangeBundles(_)) && format < BUNDLES_FORMAT;
+    if is_new { Err(CodecError::NotFinalized(format)) } else { Ok(()) }
+}
 
 /// A value that cannot be turned into bytes or back.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +101,9 @@ pub enum CodecError {
         "the cluster has format {0}, which this release cannot write; install the previous release on all members and run `tiercelctl cluster finalize-upgrade` first"
     )]
     SkippedRelease(u32),
+    /// Members of the previous release could not apply the command.
+    #[error("the cluster has format {0}, which lacks this command; run `tiercelctl cluster finalize-upgrade` first")]
+    NotFinalized(u32),
     /// The value or its bytes are damaged.
     #[error(transparent)]
     Postcard(#[from] postcard::Error),

@@ -12,8 +12,9 @@ use uuid::Uuid;
 use super::*;
 use crate::outbox::{DeliveryState, PendingContent};
 use crate::rate_limits::Pool;
+use crate::rule_bundles::tests::command;
 use crate::state::delivery_log::Subject;
-use crate::tests::{ada, command};
+use crate::tests::ada;
 use crate::*;
 
 /// Writes the files of the current format instead of comparing with them.
@@ -64,6 +65,10 @@ fn commands() -> Vec<Command> {
         6 heartbeat web-1
         6 stopped web-2
         7 watchdog hook
+        7 push 1
+        7 push 2 gpu=yes canary=yes
+        7 push 3
+        7 flooded web-1 3
         8 admit web-1 1 11 quiet shell group-2@chat,desk";
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let scripted = lines.map(|line| {
@@ -76,7 +81,9 @@ fn commands() -> Vec<Command> {
     let changes = variants().into_iter().map(|change| Command::ChangeMembership { at, author: ada(), change });
     let accounts = variants().into_iter().map(UserAction::ChangeAccount);
     let agent_tokens = variants().into_iter().map(UserAction::ChangeAgentToken);
-    let accounts = accounts.chain(agent_tokens).map(|action| Command::UserAction { at, author: ada(), action });
+    let bundles = variants().into_iter().map(UserAction::ChangeBundles);
+    let accounts =
+        accounts.chain(agent_tokens).chain(bundles).map(|action| Command::UserAction { at, author: ada(), action });
     let actions = variants().into_iter().map(|action| Command::UserAction { at, author: ada(), action });
     let archived = Command::AdvanceArchive { at, batch };
     let config = NewConfig { text: "route: {}".into(), digest: 1, changes: "route".into(), file_of: Some(1) };
@@ -118,6 +125,25 @@ fn every_format_is_read() {
     }
 }
 
+/// Members of both releases compare checksums of these bytes.
+#[test]
+fn previous_format_is_written_as_by_the_previous_release() {
+    let format = FORMAT - 1;
+    let state = fs::read(file(format, "state")).unwrap();
+    assert_eq!(State::from_format(format, &state).unwrap().to_format(format).unwrap(), state);
+    for command in postcard::from_bytes::<Vec<Vec<u8>>>(&fs::read(file(format, "commands")).unwrap()).unwrap() {
+        assert_eq!(Command::from_format(format, &command).unwrap().to_format(format).unwrap(), command);
+    }
+}
+
+#[test]
+fn format_1_has_no_commands_for_rule_bundles() {
+    let action = UserAction::ChangeBundles(BundleChange::Release { version: 1 });
+    for encoded in [command(UnixMillis(0), "push", &["1"]).to_format(1), (ada(), action).to_format(1)] {
+        assert!(matches!(encoded, Err(CodecError::NotFinalized(1))), "{encoded:?}");
+    }
+}
+
 /// Describes the bytes of each stored type: names, order and types of its fields and variants.
 fn types() -> String {
     let (mut tracer, samples) = (tracer(), Samples::new());
@@ -144,6 +170,9 @@ fn types() -> String {
         NewStatus,
         Decision,
         NoteSubject,
+        Stage,
+        BundleResult,
+        BundleChange,
         UserAction
     );
     trace!(AgentState, AgentChange, Subject, PendingContent, DeliveryState, Command, State, HeartbeatReport);

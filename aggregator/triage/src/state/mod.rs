@@ -38,6 +38,7 @@ use crate::outbox::Outbox;
 use crate::producers::{BatchError, Producers};
 use crate::rate_limit_summaries::{OpenSummary, RateLimitSummaries};
 use crate::rate_limits::RateLimits;
+use crate::rule_bundles::RuleBundles;
 use crate::silences::Silences;
 use crate::spreads::Spreads;
 use crate::tracked_findings::TrackedFindings;
@@ -100,6 +101,8 @@ pub struct State {
     pub(super) accounts: Accounts,
     pub(super) agent_tokens: AgentTokens,
     pub(super) config: ConfigVersions,
+    /// New in format 2.
+    rule_bundles: RuleBundles,
 }
 
 impl State {
@@ -306,6 +309,11 @@ impl State {
         &self.config
     }
 
+    /// The rules that the cluster distributes to its agents.
+    pub fn rule_bundles(&self) -> &RuleBundles {
+        &self.rule_bundles
+    }
+
     /// The rules of the agents.
     pub fn rule_sets(&self) -> &RuleSets {
         &self.rule_sets
@@ -359,6 +367,7 @@ impl State {
                 self.status_changed(fingerprint, effects);
             }
             self.agents.expire(self.now);
+            self.rule_bundles.expire(&self.agents);
             self.counters.producers_expired += self.producers.expire(self.now);
         }
     }
@@ -372,6 +381,8 @@ impl State {
                 self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
         }
+        // A bundle may have waited for an agent that has stopped.
+        self.rule_bundles.release_passed(&self.agents, self.now);
     }
 
     fn admit(&mut self, admission: Admission, effects: &mut Vec<Effect>) -> Vec<BatchReply> {

@@ -57,6 +57,12 @@ impl State {
             let (rejected, missed) = (archive.rejected, archive.missed);
             writeln!(text, "archive {name} at {number}: {archived} archived, {rejected} rejected, {missed} missed")?;
         }
+        for rollout in self.rule_bundles.iter() {
+            writeln!(text, "rule bundle {} [{}] {:?}", rollout.bundle.version, rollout.bundle.selector, rollout.stage)?;
+        }
+        for (agent, report) in self.rule_bundles.reports(&self.agents) {
+            writeln!(text, "agent {agent} {report:?}")?;
+        }
         for version in self.config.iter() {
             writeln!(text, "config version {} {:x} by {}", version.number, version.digest, version.author)?;
         }

@@ -78,6 +78,10 @@ impl State {
             },
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
             UserAction::Record(change) => change,
+            UserAction::ChangeBundles(change) => match self.rule_bundles.apply(change, &author, &self.agents, now)? {
+                Some(change) => change,
+                None => return Ok(()),
+            },
         };
         self.record_change(author, change);
         Ok(())

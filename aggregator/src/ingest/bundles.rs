@@ -1,0 +1,100 @@
+//! Sends an agent its rule bundle, and commits its results.
+
+use std::sync::Arc;
+
+use tiercel_detection::event::Text;
+use tiercel_proto::v1;
+use tiercel_raft::Cluster;
+use tiercel_triage::{Author, AuthorKind, BundleChange, BundleReport, BundleResult, UserAction};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tonic::Status;
+
+/// Limit for agents whose changes this node handles at the same time, so that a rollout does not delay alerts. The others
+/// wait with their latest status.
+pub(super) const CHANGES_MAX: usize = 16;
+
+/// Limit for the reason of a failure. Every member keeps it in memory.
+const FAILURE_BYTES_MAX: usize = 512;
+
+/// Keeps one agent and the cluster in step.
+pub(super) struct BundleSync {
+    pub(super) cluster: Cluster,
+    pub(super) agent: Text,
+    /// Weak, so that the stream ends with the session.
+    pub(super) responses: mpsc::WeakSender<Result<v1::ForwardResponse, Status>>,
+    /// Has [`CHANGES_MAX`] permits for all agents.
+    pub(super) permits: Arc<Semaphore>,
+}
+
+/// What the agent and the cluster do not know yet.
+#[derive(Default, PartialEq)]
+struct Changes {
+    for_agent: Option<v1::UseBundle>,
+    for_cluster: Option<BundleReport>,
+}
+
+impl BundleSync {
+    /// Handles the status in each heartbeat until the session ends. It is `None` if the agent accepts no bundles.
+    pub(super) async fn run(self, mut statuses: watch::Receiver<Option<v1::BundleStatus>>) {
+        while statuses.changed().await.is_ok() {
+            let status = statuses.borrow_and_update().clone();
+            if let Err(error) = self.sync(status.as_ref()).await {
+                tracing::debug!(agent = &*self.agent, %error, "failed to update rule bundle of agent, retrying");
+            }
+        }
+    }
+
+    async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
+        if status.is_some_and(|status| status.labels.is_empty()) || self.changes(status) == Changes::default() {
+            return Ok(());
+        }
+        let _permit = self.permits.acquire().await?;
+        // A member that is behind the others would send an outdated bundle.
+        self.cluster.catch_up().await?;
+        if let Some(report) = self.changes(status).for_cluster {
+            let author = Author::new(AuthorKind::Agent, self.agent.clone());
+            self.cluster.apply_user_action(author, UserAction::ChangeBundles(BundleChange::Report(report))).await??;
+        }
+        // The report may have withdrawn a bundle.
+        if let (Some(bundle), Some(responses)) = (self.changes(status).for_agent, self.responses.upgrade()) {
+            responses
+                .try_send(Ok(v1::ForwardResponse { kind: Some(v1::forward_response::Kind::UseBundle(bundle)) }))?;
+        }
+        Ok(())
+    }
+
+    fn changes(&self, status: Option<&v1::BundleStatus>) -> Changes {
+        let now = self.cluster.now();
+        self.cluster.read(|state| {
+            let bundles = state.rule_bundles();
+            // If the cluster has lost its data, agents keep their bundles until the next push.
+            if bundles.iter().next().is_none() {
+                return Changes::default();
+            }
+            let if_new = |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
+            let Some(status) = status else {
+                return Changes { for_agent: None, for_cluster: if_new(BundleReport::default()) };
+            };
+            let assigned = bundles.assigned_to(&status.labels);
+            let is_received = *status.received == *assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
+            let report = BundleReport {
+                active: status.version,
+                assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
+                result: if is_received { result(status) } else { BundleResult::Pending },
+            };
+            let for_agent = (!is_received).then(|| v1::UseBundle {
+                bundle: assigned.map(|rollout| rollout.bundle.signed()),
+                needs_trial: assigned.is_some_and(|rollout| rollout.is_on_trial(now)),
+            });
+            Changes { for_agent, for_cluster: if_new(report) }
+        })
+    }
+}
+
+fn result(status: &v1::BundleStatus) -> BundleResult {
+    match status.failure.as_str() {
+        "" if status.on_trial => BundleResult::Pending,
+        "" => BundleResult::Passed,
+        reason => BundleResult::Failed(reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)].into()),
+    }
+}

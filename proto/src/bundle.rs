@@ -1,0 +1,160 @@
+//! Signs and verifies rule bundles.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::Read as _;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use flate2::Compression;
+use flate2::read::{GzDecoder, GzEncoder};
+use prost::Message as _;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
+use rustls_pki_types::PrivatePkcs8KeyDer;
+use rustls_pki_types::pem::PemObject as _;
+use tiercel_detection::Matcher;
+
+use crate::v1::{Bundle, SignedBundle};
+
+/// Limit for a compressed bundle: in Base64, it fits into a request of the REST API.
+const COMPRESSED_BYTES_MAX: usize = 180 << 10;
+
+/// Limit for a bundle before compression. All official rule files together have 140 kB.
+pub const BUNDLE_BYTES_MAX: u64 = 4 << 20;
+
+/// Signed together with the content, so that nothing else that the key has signed is a bundle.
+const PURPOSE: &[u8] = b"tiercel rule bundle\n";
+
+/// PKCS #8 of an Ed25519 key, up to its 32 bytes (RFC 8410, section 10.3). OpenSSL 3.0 does not read what ring generates.
+const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// Labels of a node.
+pub type Labels = BTreeMap<String, String>;
+
+/// A bundle or a key that cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BundleError {
+    /// A size limit is exceeded.
+    #[error("the bundle exceeds {} MiB, or {} KiB after compression", BUNDLE_BYTES_MAX >> 20, COMPRESSED_BYTES_MAX >> 10)]
+    TooLarge,
+    /// The content cannot be decoded.
+    #[error("the bundle is damaged")]
+    Damaged,
+    /// The signature is not that of the content.
+    #[error("the signature of the bundle is invalid")]
+    Signature,
+    /// The text is no private key.
+    #[error("expected an Ed25519 key in PEM, as written by `tiercelctl rules keygen`")]
+    PrivateKey,
+    /// The text is no public key.
+    #[error("expected 32 bytes in Base64, as printed by `tiercelctl rules keygen`")]
+    PublicKey,
+}
+
+/// The private key that signs bundles.
+#[derive(Debug)]
+pub struct SigningKey(Ed25519KeyPair);
+
+/// The key that verifies bundles. Its text is Base64.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PublicKey([u8; 32]);
+
+impl SigningKey {
+    /// Returns a new key in PEM.
+    pub fn generate_pem() -> String {
+        let mut seed = [0; 32];
+        SystemRandom::new().fill(&mut seed).expect("the system has randomness");
+        let (label, key) = ("PRIVATE KEY", BASE64_STANDARD.encode([PKCS8_PREFIX, &seed].concat()));
+        format!("-----BEGIN {label}-----\n{key}\n-----END {label}-----\n")
+    }
+
+    /// Reads a key of [`Self::generate_pem`] or of `openssl genpkey -algorithm ed25519`.
+    pub fn from_pem(text: &str) -> Result<Self, BundleError> {
+        let key = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(|_| BundleError::PrivateKey)?;
+        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(key.secret_pkcs8_der());
+        pair.map(Self).map_err(|_| BundleError::PrivateKey)
+    }
+
+    /// Returns the key for the configuration of agents.
+    pub fn public_key(&self) -> PublicKey {
+        PublicKey(self.0.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes"))
+    }
+
+    /// Adds the public key to a bundle, compresses it and signs it.
+    pub fn sign(&self, bundle: Bundle) -> Result<SignedBundle, BundleError> {
+        let encoded = Bundle { public_key: self.public_key().0.to_vec().into(), ..bundle }.encode_to_vec();
+        let mut content = Vec::new();
+        GzEncoder::new(&*encoded, Compression::best()).read_to_end(&mut content).expect("memory can be read");
+        if encoded.len() as u64 > BUNDLE_BYTES_MAX || content.len() > COMPRESSED_BYTES_MAX {
+            return Err(BundleError::TooLarge);
+        }
+        let signature = self.0.sign(&[PURPOSE, &content].concat());
+        Ok(SignedBundle { content: content.into(), signature: signature.as_ref().to_vec().into() })
+    }
+}
+
+impl SignedBundle {
+    /// Returns the bundle and the key that has signed it. The caller decides whether it trusts this key.
+    pub fn open(&self) -> Result<(Bundle, PublicKey), BundleError> {
+        let mut encoded = Vec::new();
+        let mut decoder = GzDecoder::new(&*self.content).take(BUNDLE_BYTES_MAX + 1);
+        decoder.read_to_end(&mut encoded).map_err(|_| BundleError::Damaged)?;
+        if decoder.limit() == 0 || self.content.len() > COMPRESSED_BYTES_MAX {
+            return Err(BundleError::TooLarge);
+        }
+        let bundle = Bundle::decode(&*encoded).map_err(|_| BundleError::Damaged)?;
+        let key = PublicKey((*bundle.public_key).try_into().map_err(|_| BundleError::Damaged)?);
+        let message = [PURPOSE, &self.content].concat();
+        UnparsedPublicKey::new(&ED25519, key.0)
+            .verify(&message, &self.signature)
+            .map_err(|_| BundleError::Signature)?;
+        Ok((bundle, key))
+    }
+}
+
+impl FromStr for PublicKey {
+    type Err = BundleError;
+
+    fn from_str(text: &str) -> Result<Self, BundleError> {
+        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| BundleError::PublicKey)?;
+        bytes.try_into().map(Self).map_err(|_| BundleError::PublicKey)
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&BASE64_STANDARD.encode(self.0))
+    }
+}
+
+/// Returns whether a matcher selects a node. A missing label is empty.
+pub fn selects(matcher: &Matcher, labels: &Labels) -> bool {
+    matcher.accepts(labels.get(matcher.parts().0).map_or("", String::as_str))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signature_is_valid_only_for_its_content_and_key() {
+        let [key, other] = [(); 2].map(|()| SigningKey::from_pem(&SigningKey::generate_pem()).unwrap());
+        let sign = |key: &SigningKey, version| key.sign(Bundle { version, ..Bundle::default() }).unwrap();
+        let (bundle, signer) = sign(&key, 7).open().unwrap();
+        assert_eq!((bundle.version, signer.to_string().parse()), (7, Ok(key.public_key())));
+        for SignedBundle { signature, .. } in [sign(&key, 8), sign(&other, 7)] {
+            assert_eq!(SignedBundle { signature, ..sign(&key, 7) }.open(), Err(BundleError::Signature));
+        }
+    }
+
+    #[test]
+    fn decompression_is_limited() {
+        let mut content = Vec::new();
+        let zeros = std::io::repeat(0).take(BUNDLE_BYTES_MAX + 1);
+        GzEncoder::new(zeros, Compression::fast()).read_to_end(&mut content).unwrap();
+        assert!(content.len() < COMPRESSED_BYTES_MAX);
+        let signed = SignedBundle { content: content.into(), ..SignedBundle::default() };
+        assert_eq!(signed.open(), Err(BundleError::TooLarge));
+    }
+}
