@@ -81,12 +81,13 @@ fn table(agents: &[Agent]) -> Table {
         .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
     for agent in agents {
         let rules = agent.rules_sha256.get(..DIGEST_SHOWN).unwrap_or("-");
+        let bundle = agent.rule_bundle.map(|version| format!("bundle {version}"));
         table.row(&[
             &agent.name,
             &agent.state,
             last_heartbeat(agent),
             &agent.version,
-            rules,
+            bundle.as_deref().unwrap_or(rules),
             &agent.dropped.to_string(),
             &remarks(agent),
             &agent.kernel,
@@ -118,6 +119,7 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["kernel", &agent.kernel]);
     table.row(&["boot ID", &agent.boot_id]);
     table.row(&["rules", &agent.rules_sha256]);
+    table.row(&["rule bundle", &optional(agent.rule_bundle)]);
     table.row(&["BPF programs", &agent.programs_sha256]);
     table.row(&["events", &agent.events.to_string()]);
     table.row(&["events/s", &optional(agent.events_per_second)]);

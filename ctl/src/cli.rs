@@ -18,6 +18,7 @@ Examples:
   tiercelctl route test 00112233445566778899aabbccddeeff/7/1/42
   tiercelctl agents list --state offline
   tiercelctl agents token create | ssh root@web-2 sh
+  tiercelctl rules push rules.d --builtin --signing-key rules.key --canary canary=true --wait
   tiercelctl config import falcosidekick config.yaml > receivers.yaml
   tiercelctl user add ada --role analyst
   tiercelctl token create ci --user ada --expires-in 30days > token
@@ -94,7 +95,7 @@ pub(crate) enum Command {
     /// List and test receivers, and retry their notifications.
     #[command(subcommand, alias = "receivers")]
     Receiver(ReceiverCommand),
-    /// List and show the rules of the agents.
+    /// Show the rules of the agents, and distribute new ones.
     #[command(subcommand, alias = "rule")]
     Rules(RulesCommand),
     /// Manage silences.
@@ -493,6 +494,103 @@ pub(crate) enum RulesCommand {
         /// Name of the rule.
         name: String,
     },
+    /// Create a key that signs rule bundles, and print its public key.
+    Keygen {
+        /// File for the private key. If it exists, only its public key is printed.
+        file: PathBuf,
+    },
+    /// Validate and sign rule files, and distribute them as a bundle that replaces the rules of the agents.
+    Push(PushArguments),
+    /// List the rule bundles and the progress of their rollouts.
+    Status,
+    /// Show what a rule bundle has changed for its pool.
+    Diff {
+        /// Version of the bundle.
+        #[arg(value_name = "VERSION")]
+        number: u64,
+    },
+    /// Release a rule bundle to its pool without waiting for the canary nodes.
+    Release {
+        /// Version of the bundle.
+        #[arg(value_name = "VERSION")]
+        number: u64,
+    },
+    /// Withdraw a rule bundle, so that its agents use the previous one.
+    Rollback {
+        /// Version of the bundle to withdraw.
+        #[arg(value_name = "VERSION")]
+        number: u64,
+        /// Withdraw all bundles of its pool.
+        #[arg(long)]
+        pool: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PushArguments {
+    /// Directories, rule files, manifests of ConfigMaps (`-` for standard input), and artifacts such as `falco-rules:5` or
+    /// `oci://HOST/NAME:TAG`, in the order of loading.
+    #[arg(required_unless_present = "builtin", value_name = "SOURCE")]
+    pub(crate) sources: Vec<String>,
+
+    /// Load the built-in rules of the agent before the sources.
+    #[arg(long)]
+    pub(crate) builtin: bool,
+
+    /// Private key from `rules keygen`.
+    #[arg(long, env = "TIERCEL_SIGNING_KEY", required_unless_present = "dry_run", value_name = "FILE")]
+    pub(crate) signing_key: Option<PathBuf>,
+
+    /// Labels of the nodes in the pool, such as `pool=gpu,zone=~eu-.*`. Default: all nodes that are in no other pool.
+    #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
+    pub(crate) selector: Vec<String>,
+
+    /// Labels of the nodes that must pass the trial before the others get the bundle.
+    #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
+    pub(crate) canary: Vec<String>,
+
+    /// How long each agent checks the limits; `0s` disables the trial.
+    #[arg(long, default_value = "5m", value_parser = humantime::parse_duration, value_name = "DURATION")]
+    pub(crate) trial: Duration,
+
+    /// Limit for additional alerts of one rule on one node in a minute.
+    #[arg(long, default_value_t = 100, value_name = "NUMBER")]
+    pub(crate) max_alerts: u32,
+
+    /// Limit for additional CPU usage of an agent in a minute, in percent of one core.
+    #[arg(long, default_value_t = 25, value_name = "PERCENT")]
+    pub(crate) max_cpu: u32,
+
+    /// Comment, such as a commit ID.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) comment: Option<String>,
+
+    /// Only validate the rules and show the changes.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Wait until the rollout ends, and fail if the bundle is withdrawn.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) wait: bool,
+
+    #[command(flatten)]
+    pub(crate) registry: RegistryArguments,
+}
+
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "Registry of all oci:// sources")]
+pub(crate) struct RegistryArguments {
+    /// User name.
+    #[arg(long, requires = "registry_password_file", value_name = "NAME")]
+    pub(crate) registry_user: Option<String>,
+
+    /// File with the password or access token.
+    #[arg(long, requires = "registry_user", value_name = "FILE")]
+    pub(crate) registry_password_file: Option<PathBuf>,
+
+    /// CA certificates to trust instead of those of the system (PEM).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) registry_ca: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,7 @@ use tiercel_rest::{Config, ConfigChange, ConfigVersion, ConfigVersions, NewConfi
 
 use crate::client::Client;
 use crate::import;
-use crate::output::{Output, optional, warn};
+use crate::output::{Output, lines, optional, warn};
 use crate::table::Table;
 
 const CONFIG: &str = "/api/v1/config";
@@ -62,10 +62,6 @@ async fn post(client: &Client, text: String, file: String, dry_run: bool, output
         true => difference(&before, &change.text),
         false => vec![format!("applied version {}: {}", change.version, change.changes.join(", "))],
     })
-}
-
-fn lines(text: &str) -> Vec<String> {
-    text.lines().map(str::to_owned).collect()
 }
 
 /// Returns the changed lines with some context, as `diff -u`.

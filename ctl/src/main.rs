@@ -4,6 +4,7 @@ mod acknowledgements;
 mod agents;
 mod alerts;
 mod backup;
+mod bundles;
 mod cli;
 mod client;
 mod cluster;
@@ -60,6 +61,9 @@ async fn run(cli: &Cli) -> anyhow::Result<()> {
     if let Command::Config(ConfigCommand::Import(arguments)) = &cli.command {
         return import::run(arguments, output);
     }
+    if let Command::Rules(RulesCommand::Keygen { file }) = &cli.command {
+        return bundles::keygen(file, output);
+    }
     if let Command::Generate(generate) = &cli.command {
         return Ok(generate.run(Cli::command())?);
     }
@@ -113,6 +117,14 @@ async fn run(cli: &Cli) -> anyhow::Result<()> {
         Command::Token(command) => users::run_token(client, command, output).await,
         Command::Rules(RulesCommand::List) => rules::list(client, output).await,
         Command::Rules(RulesCommand::Show { name }) => rules::show(client, name, output).await,
+        Command::Rules(RulesCommand::Keygen { file }) => bundles::keygen(file, output),
+        Command::Rules(RulesCommand::Push(arguments)) => bundles::push(client, arguments, output).await,
+        Command::Rules(RulesCommand::Status) => bundles::status(client, output).await,
+        Command::Rules(RulesCommand::Diff { number }) => bundles::diff(client, *number, output).await,
+        Command::Rules(RulesCommand::Release { number }) => bundles::release(client, *number, output).await,
+        Command::Rules(RulesCommand::Rollback { number, pool }) => {
+            bundles::rollback(client, *number, *pool, output).await
+        }
         Command::Silence(SilenceCommand::Add(arguments)) => silences::add(client, arguments, output).await,
         Command::Silence(SilenceCommand::List { all }) => silences::list(client, *all, output).await,
         Command::Silence(SilenceCommand::Expire { ids }) => silences::expire(client, ids, output).await,

@@ -114,6 +114,11 @@ fn visible(text: &str) -> String {
     shown
 }
 
+/// Splits a text for [`Output::document`].
+pub(crate) fn lines(text: &str) -> Vec<String> {
+    text.lines().map(str::to_owned).collect()
+}
+
 /// Formats a value that can be missing.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

@@ -1,0 +1,156 @@
+//! `rules keygen`, `push`, `status`, `diff`, `release` and `rollback`.
+
+mod oci;
+mod sources;
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use tiercel_proto::bundle::SigningKey;
+use tiercel_proto::v1::Bundle;
+use tiercel_rest::{Empty, NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles};
+
+use crate::cli::PushArguments;
+use crate::client::{Client, RequestError};
+use crate::import;
+use crate::output::{Output, lines, message, warn};
+use crate::table::Table;
+
+const BUNDLES: &str = "/api/v1/rule-bundles";
+
+/// Pause between the requests of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long `--wait` waits in addition to the trials on the canary nodes and on the others.
+const WAIT_MARGIN: Duration = Duration::from_secs(300);
+
+/// Creates a signing key unless the file exists, and prints its public key.
+pub(crate) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
+    if !file.exists() {
+        let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
+        let written = created.and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()));
+        written.with_context(|| format!("failed to write {}", file.display()))?;
+        message(&format!("created {}; add its public key to `rules.public_keys` of the agents", file.display()));
+    }
+    output.document(&read_key(file)?.public_key().to_string(), |key| lines(key))
+}
+
+/// Signs the rules of the sources and sends them to the cluster, which validates them.
+pub(crate) async fn push(client: &Client, arguments: &PushArguments, output: &mut Output) -> anyhow::Result<()> {
+    let key = match &arguments.signing_key {
+        Some(file) => read_key(file)?,
+        // Only for a dry run.
+        None => SigningKey::from_pem(&SigningKey::generate_pem())?,
+    };
+    let signed = key.sign(Bundle {
+        files: sources::read(&arguments.sources, &arguments.registry).await?,
+        version: list(client).await?.first().map_or(0, |latest| latest.version) + 1,
+        selector: arguments.selector.clone(),
+        canary: arguments.canary.clone(),
+        builtin: arguments.builtin,
+        trial_seconds: arguments.trial.as_secs(),
+        max_alerts: arguments.max_alerts,
+        max_cpu_percent: arguments.max_cpu,
+        ..Bundle::default()
+    })?;
+    let new = NewRuleBundle {
+        content: BASE64_STANDARD.encode(signed.content),
+        signature: BASE64_STANDARD.encode(signed.signature),
+        comment: arguments.comment.clone().unwrap_or_default(),
+        dry_run: arguments.dry_run,
+    };
+    let added: RuleBundleAdded = client.post(BUNDLES, &new).await?;
+    warn(&added.warnings);
+    output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
+    if arguments.wait {
+        wait(client, added.version, arguments.trial.saturating_mul(2).saturating_add(WAIT_MARGIN)).await?;
+    }
+    Ok(())
+}
+
+/// Lists the bundles.
+pub(crate) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
+    let bundles = list(client).await?;
+    output.list(&bundles, table, "no rule bundles")?;
+    for RuleBundle { version, failures, .. } in bundles.iter().filter(|bundle| bundle.state != "withdrawn") {
+        failures.iter().for_each(|(agent, reason)| warn(&[format!("version {version} failed on {agent}: {reason}")]));
+    }
+    Ok(())
+}
+
+/// Shows what a bundle has changed.
+pub(crate) async fn diff(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
+    let found: RuleBundleDiff = client.get(&format!("{BUNDLES}/{version}/diff"), &[]).await?;
+    output.document(&found, |found| lines(&found.diff))
+}
+
+/// Releases a bundle to all nodes of its pool.
+pub(crate) async fn release(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
+    let done: Empty = client.post(&format!("{BUNDLES}/{version}/release"), &Empty {}).await?;
+    output.document(&done, |_| vec![format!("released version {version}")])
+}
+
+/// Withdraws a bundle, or all bundles of its pool.
+pub(crate) async fn rollback(client: &Client, version: u64, pool: bool, output: &mut Output) -> anyhow::Result<()> {
+    let done: Empty = client.post(&format!("{BUNDLES}/{version}/rollback"), &Rollback { pool }).await?;
+    let others = if pool { " and all others of its pool" } else { "" };
+    output.document(&done, |_| vec![format!("withdrew version {version}{others}")])
+}
+
+fn read_key(file: &Path) -> anyhow::Result<SigningKey> {
+    SigningKey::from_pem(&import::read(file)?).with_context(|| format!("invalid signing key {}", file.display()))
+}
+
+async fn list(client: &Client) -> Result<Vec<RuleBundle>, RequestError> {
+    client.get(BUNDLES, &[]).await.map(|RuleBundles { bundles }| bundles)
+}
+
+fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
+    let RuleBundleAdded { version, rules, examples, diff, .. } = added;
+    let checked = format!("enabled rules: {rules}, passed examples: {examples}");
+    match dry_run {
+        _ if added.unchanged => format!("no changes since version {version}"),
+        true => format!("{diff}the bundle is valid ({checked})"),
+        false => format!("pushed version {version} ({checked})"),
+    }
+}
+
+/// Shows the progress of a rollout until it ends. Failed requests are repeated: a rollout outlasts an election.
+async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let mut shown = String::new();
+    while started.elapsed() < timeout {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let bundles = list(client).await.inspect_err(|error| warn(&[error.to_string()])).unwrap_or_default();
+        let Some(bundle) = bundles.into_iter().find(|bundle| bundle.version == version) else { continue };
+        let RuleBundle { state, remark, agents, .. } = &bundle;
+        ensure!(state != "withdrawn", "version {version} was withdrawn: {remark}");
+        ensure!(state != "replaced", "version {version} was replaced by a later one");
+        let progress = format!("{state} (agents: {agents}) {remark}");
+        if progress != shown {
+            message(progress.trim_end());
+            shown = progress;
+        }
+        if state == "active" && (*agents > 0 || !bundle.failures.is_empty()) {
+            ensure!(bundle.failures.is_empty(), "version {version} {remark}; `tiercelctl rules status` shows why");
+            return Ok(());
+        }
+    }
+    let timeout = humantime::format_duration(timeout);
+    bail!("the rollout has not ended after {timeout}; check the labels and `rules.public_keys` of the agents")
+}
+
+fn table(bundles: &[RuleBundle]) -> Table {
+    let mut table = Table::new(&["VERSION", "POOL", "STATE", "AGENTS", "PUSHED AT", "AUTHOR", "REMARKS"])
+        .with_wide(&["CANARY", "COMMENT"]);
+    for RuleBundle { version, selector, canary, state, remark, at, author, comment, agents, .. } in bundles {
+        let pool = if selector.is_empty() { "default" } else { selector };
+        table.row(&[&version.to_string(), pool, state, &agents.to_string(), at, author, remark, canary, comment]);
+    }
+    table
+}
