@@ -58,6 +58,7 @@ need_packages() {
     need runc runc
     need podman podman
     need containerd containerd
+    need docker-registry docker-registry
     need dockerd docker.io
     need lxc-execute lxc
     need systemd-nspawn systemd-container

@@ -5,6 +5,7 @@
 
 # node:
 #   name: web-1                     # hostname in alerts; default: the host name
+#   labels: {pool: web}             # select the rule bundle; `kubernetes_labels: true` adds those of the Kubernetes node
 
 rules:
   # files: [/etc/tiercel/rules.d]   # files or directories, instead of the built-in rules
@@ -13,6 +14,7 @@ rules:
   minimum_priority: debug
   watch: true                       # reload when a file changes; SIGHUP reloads too
   # threads: 2                      # threads that evaluate rules; default: one per core, at most 4
+  public_keys: []                   # accept rule bundles with these signers, see docs/fleet-rules.md
 
 capture:
   source: kernel                    # recording: replay the capture file in `recording`

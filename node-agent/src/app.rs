@@ -16,7 +16,7 @@ use crate::capture::{self, KernelOptions, SharedCapabilities};
 use crate::clock::now;
 use crate::config::{CaptureSource, Config, DEFAULT_PATH, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor, Finish, InternalAlert, RuleSubscribers};
-use crate::detect::{Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
+use crate::detect::{Bundles, Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
 use crate::input::{Input, kernel_options};
 use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
@@ -90,13 +90,17 @@ async fn run_stages(
     let recorded = rules::recorded_by(&config.capture.source);
     let watch = RuleWatch::new(config.rules.files.clone());
     let mut loader = RuleLoader::new(config.rules.clone(), recorded, state_directory.clone());
-    let rules = loader.start()?;
+    let mut bundles = config.bundles.clone().map(Bundles::new);
+    let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
     let rules_state = RulesState::default();
     let input = open_input(&config, &rules.rules)?;
     let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
     let fallback = start_fallback(config.uplink.as_ref())?;
     let reopeners = [outputs.reopener()].into_iter().chain(fallback.as_ref().map(Fallback::reopener)).collect();
     let uplink = config.uplink.as_ref().map(|uplink| start_uplink(uplink, fallback)).transpose()?;
+    let bundles = bundles.zip(uplink.as_ref().map(UplinkHandle::bundles));
+    // The first heartbeat already names the bundle.
+    bundles.iter().for_each(|(bundles, uplink)| uplink.report(bundles.status()));
 
     let mut supervision = Supervision { failure, shutdown_report: Arc::default(), readiness: Readiness::default() };
     let checked_rules = rules_state.clone();
@@ -158,6 +162,7 @@ async fn run_stages(
         file: file.map(Path::to_owned),
         keys: config.keys,
         loader,
+        bundles,
         watch,
         context: input.context,
         state: rules_state.clone(),
@@ -179,6 +184,9 @@ async fn run_stages(
     info!(node = config.node_name, source = input.engine_name, took = ?started.elapsed(), "agent is ready");
 
     let stop = shutdown_signal.wait().await;
+    if let (Stop::Signal(_), Some(bundles)) = (&stop, &config.bundles) {
+        Bundles::end_trial(bundles);
+    }
     if let Some(audit) = audit {
         audit.stop().await;
     }

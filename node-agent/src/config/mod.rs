@@ -18,10 +18,12 @@ pub use tiercel_detection::alert::JsonKeys;
 use tiercel_detection::{Matching, Priority};
 use tiercel_http_client::header::CONTENT_TYPE;
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError};
+use tiercel_proto::bundle::{Labels, PublicKey};
 
 pub use tiercel_proto::mtls::TlsFiles;
 
 pub use crate::capture::Scope;
+use crate::enrich::ApiServer;
 pub use crate::enrich::ContainerOptions;
 pub use drop_policy::{DropAction, DropPolicy};
 
@@ -35,6 +37,8 @@ pub struct Config {
     pub node_name: String,
     /// Rules that events are tested against.
     pub rules: RulesConfig,
+    /// Rules from the cluster, if the agent accepts them.
+    pub bundles: Option<BundlesConfig>,
     /// Threads that evaluate rules; `None` for one per core, with a limit.
     pub threads: Option<NonZeroUsize>,
     /// Capture of events.
@@ -70,6 +74,19 @@ pub struct RulesConfig {
     pub watch: bool,
     /// Whether the built-in rules include those for Kubernetes audit events.
     pub with_audit: bool,
+}
+
+/// Rules from the cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct BundlesConfig {
+    /// One of them must have signed a bundle.
+    pub public_keys: Vec<PublicKey>,
+    /// Labels of the node, including `hostname`.
+    pub labels: Labels,
+    /// Has further labels of the node.
+    pub kubernetes_api: Option<ApiServer>,
+    /// Where the bundle is saved.
+    pub directory: PathBuf,
 }
 
 /// Sources of Kubernetes audit events.

@@ -1,5 +1,6 @@
 //! `agent.yaml` as written. The descriptions appear in editors: `deploy/config/agent.schema.json` is made from them.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
@@ -31,6 +32,11 @@ pub(super) struct RawConfig {
 pub(super) struct RawNode {
     /// Host name in alerts. Default: the host name of the machine.
     pub(super) name: Option<Located<String>>,
+    /// Labels that select the rule bundle of this node. The label `hostname` is its name.
+    pub(super) labels: BTreeMap<String, String>,
+    /// Add the labels of the node in Kubernetes. The connection is that of `containers.kubernetes_api`, which need not be
+    /// enabled. Default: false.
+    pub(super) kubernetes_labels: bool,
 }
 
 /// Rules that events are tested against.
@@ -50,6 +56,9 @@ pub(super) struct RawRules {
     pub(super) watch: Option<bool>,
     /// Threads that evaluate rules. Default: 0, one for each core, at most 4.
     pub(super) threads: u8,
+    /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A bundle replaces `files`
+    /// and `builtin`.
+    pub(super) public_keys: Vec<Located<String>>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]

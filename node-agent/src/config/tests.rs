@@ -35,6 +35,18 @@ fn schema_is_up_to_date() {
 }
 
 #[test]
+fn labels_of_the_kubernetes_node_need_no_access_to_pods() {
+    let text = "node: {kubernetes_labels: true, labels: {canary: true}}
+uplink: {aggregators: ['one:5050'], tls: {ca_file: /dev/null, cert_file: a, key_file: b}}
+rules: {public_keys: [KEY]}";
+    check_errors(&[(text, "tiercelctl rules keygen")]);
+    let config = parse(&text.replace("KEY", &format!("{}=", "A".repeat(43)))).unwrap();
+    let bundles = config.bundles.unwrap();
+    assert_eq!(format!("{:?}", bundles.labels), r#"{"canary": "true", "hostname": "web-1"}"#);
+    assert_eq!((&*bundles.kubernetes_api.unwrap().node, config.containers.kubernetes_api), ("web-1", None));
+}
+
+#[test]
 fn all_errors_are_reported_at_once() {
     let text = "\
 rules: {matching: frist, minimum_priorty: debug}

@@ -8,15 +8,16 @@ use std::time::Duration;
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::{Matching, Priority};
 use tiercel_http_client::Url;
+use tiercel_proto::bundle::PublicKey;
 
 use super::outputs::{fallback, outputs};
 use super::raw::{
-    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi, RawMatching, RawRules,
-    RawScope, RawServerTls, RawSource, RawTls, RawUplink,
+    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi, RawMatching, RawNode,
+    RawRules, RawScope, RawServerTls, RawSource, RawTls, RawUplink,
 };
 use super::{
-    CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, KubernetesAuditConfig, RulesConfig, Scope,
-    SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
+    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, KubernetesAuditConfig, RulesConfig,
+    Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::enrich::{ApiServer, ContainerOptions, RuntimeSockets};
@@ -41,18 +42,22 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Checks every key. Errors are reported to `document`, and the values in question read as defaults.
 pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
-    let node_name = raw.node.name.map_or_else(|| host_name.to_owned(), |name| node_name(name, document));
+    let node_name = raw.node.name.clone().map_or_else(|| host_name.to_owned(), |name| node_name(name, document));
     let kubernetes_audit = KubernetesAuditConfig {
         webhook: raw.kubernetes_audit.webhook.and_then(|webhook| audit_webhook(webhook, document)),
         file: raw.kubernetes_audit.file,
     };
+    let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
+    let api = uses_api.then(|| kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)).flatten();
+    let uplink = uplink(raw.uplink, document);
     Config {
+        bundles: bundles(&raw.rules.public_keys, raw.node, &node_name, api.clone(), uplink.as_ref(), document),
         threads: usize::from(raw.rules.threads).try_into().ok(),
         rules: rules(raw.rules, kubernetes_audit.is_on(), document),
         capture: capture(raw.capture, document),
         kubernetes_audit,
-        containers: containers(raw.containers, &node_name, document),
-        uplink: uplink(raw.uplink, document),
+        containers: containers(raw.containers, api, document),
+        uplink,
         outputs: outputs(raw.outputs, document),
         self_protection: SelfProtectionConfig { syscalls: raw.self_protection.syscalls.unwrap_or(true) },
         webserver_listen: raw
@@ -92,6 +97,28 @@ fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfi
         watch: raw.watch.unwrap_or(true),
         with_audit,
     }
+}
+
+fn bundles(
+    keys: &[Located<String>],
+    node: RawNode,
+    node_name: &str,
+    api: Option<ApiServer>,
+    uplink: Option<&UplinkConfig>,
+    document: &mut Document,
+) -> Option<BundlesConfig> {
+    let mut public_keys = Vec::new();
+    for key in keys {
+        match key.value.parse::<PublicKey>() {
+            Ok(key) => public_keys.push(key),
+            Err(error) => document.error(key, error.to_string()),
+        }
+    }
+    // A host may have the keys before it joins a cluster.
+    let directory = uplink.filter(|_| !public_keys.is_empty())?.spool.directory.clone();
+    let mut labels = node.labels;
+    labels.insert("hostname".to_owned(), node_name.to_owned());
+    Some(BundlesConfig { public_keys, labels, kubernetes_api: api.filter(|_| node.kubernetes_labels), directory })
 }
 
 fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
@@ -175,7 +202,7 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
     })
 }
 
-fn containers(raw: RawContainers, node_name: &str, document: &mut Document) -> ContainerOptions {
+fn containers(raw: RawContainers, api: Option<ApiServer>, document: &mut Document) -> ContainerOptions {
     let default = ContainerOptions::default();
     let timeouts = TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
     let mut paths = |given: Option<Vec<Located<PathBuf>>>, default| match given {
@@ -197,25 +224,22 @@ fn containers(raw: RawContainers, node_name: &str, document: &mut Document) -> C
         metadata_timeout: document.in_range(raw.metadata_timeout, timeouts, TimeSpan(default.metadata_timeout)).0,
         label_max_len: raw.label_max_len.unwrap_or(default.label_max_len),
         sockets,
-        kubernetes_api: kubernetes_api(raw.kubernetes_api, node_name, document),
+        kubernetes_api: api.filter(|_| raw.kubernetes_api.enabled),
     }
 }
 
 /// The token is not opened: it may appear later than the agent.
-fn kubernetes_api(raw: RawKubernetesApi, node_name: &str, document: &mut Document) -> Option<ApiServer> {
-    if !raw.enabled {
-        return None;
-    }
-    let url = match raw.url {
-        Some(given) => https_url(&given, document)?,
+fn kubernetes_api(raw: &RawKubernetesApi, node_name: &str, document: &mut Document) -> Option<ApiServer> {
+    let url = match &raw.url {
+        Some(given) => https_url(given, document)?,
         None => KUBERNETES_API.parse().expect("the constant is a URL"),
     };
     let of_account = |name: &str| PathBuf::from(SERVICE_ACCOUNT).join(name);
     Some(ApiServer {
         url,
-        ca: raw.ca_file.map_or_else(|| of_account("ca.crt"), |path| existing_file(path, document)),
-        token: raw.token_file.unwrap_or_else(|| of_account("token")),
-        node: raw.node.unwrap_or_else(|| node_name.to_owned()),
+        ca: raw.ca_file.clone().map_or_else(|| of_account("ca.crt"), |path| existing_file(path, document)),
+        token: raw.token_file.clone().unwrap_or_else(|| of_account("token")),
+        node: raw.node.clone().unwrap_or_else(|| node_name.to_owned()),
     })
 }
 

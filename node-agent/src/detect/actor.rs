@@ -14,6 +14,7 @@ use super::detector::{Detector, TICK};
 use super::event_drops::{DropLog, DropNotice, DroppedEvents};
 use super::metrics::DetectMetrics;
 use super::rules::LoadedRules;
+use super::usage::{Usage, UsageMeter};
 use crate::capture::SharedCapabilities;
 use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use crate::clock::now;
@@ -31,6 +32,11 @@ const MAILBOX_BATCHES_MAX: usize = 16;
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
+
+/// Returns the usage since the previous message, or since the rules were replaced.
+#[derive(Debug, Message)]
+#[rtype(result = "Usage")]
+pub(super) struct TakeUsage;
 
 /// An alert about the agent itself.
 #[derive(Debug, Message)]
@@ -113,6 +119,7 @@ pub struct DetectActor {
     /// The mailbox of capture was full when the rules changed. The message is sent again with the next heartbeat.
     must_notify_capture: bool,
     metrics: DetectMetrics,
+    usage: UsageMeter,
 }
 
 impl DetectActor {
@@ -133,6 +140,7 @@ impl DetectActor {
             subscribers: None,
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
+            usage: UsageMeter::start(0),
         }
     }
 
@@ -141,6 +149,7 @@ impl DetectActor {
             return;
         }
         self.metrics.count(&alerts);
+        self.usage.count(&alerts);
         self.outputs.try_send(&alerts);
         let Some(AlertForwarder { uplink, .. }) = &self.forwarder else { return };
         self.shutdown_report.count_alerts(alerts.len());
@@ -261,7 +270,16 @@ impl Handler<ReplaceRules> for DetectActor {
         }
         self.detector.replace_rules(loaded.rules);
         self.metrics.rules_changed();
+        self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
+    }
+}
+
+impl Handler<TakeUsage> for DetectActor {
+    type Result = MessageResult<TakeUsage>;
+
+    fn handle(&mut self, _: TakeUsage, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.usage.take(self.dropped.total()))
     }
 }
 

@@ -1,12 +1,15 @@
 //! Decides which rule files become active.
 //!
 //! A reload takes all files or none. At the start there are no rules to keep, so an invalid file is replaced with its last
-//! valid version. If there is none, its valid rules are loaded.
+//! valid version. If there is none, its valid rules are loaded. A rule bundle replaces all configured files.
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{bail, ensure};
+use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::{LoadReport, RuleFile};
+use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile, TimeFormat};
+use tiercel_proto::v1::{Bundle, BundleFile};
 use tracing::warn;
 
 use super::inventory::{Inventory, RuleChanges};
@@ -24,6 +27,7 @@ pub struct RuleLoader {
     status: RulesStatus,
     changes: Option<RuleChanges>,
     unsaved: Option<SavedRules>,
+    uses_bundle: bool,
 }
 
 /// The result of a reload.
@@ -47,10 +51,18 @@ impl RuleLoader {
     /// Creates a loader. `recorded` are the events of the source; `None` for capture files. Without a state directory, the
     /// loader knows nothing about earlier runs.
     pub fn new(config: RulesConfig, recorded: Option<KindSet>, state_directory: Option<PathBuf>) -> Self {
-        Self { config, recorded, state_directory, status: RulesStatus::default(), changes: None, unsaved: None }
+        Self {
+            config,
+            recorded,
+            state_directory,
+            status: RulesStatus::default(),
+            changes: None,
+            unsaved: None,
+            uses_bundle: false,
+        }
     }
 
-    /// Loads the rules that the agent starts with.
+    /// Loads the configured rules: at the start, and when the agent no longer has a bundle.
     ///
     /// # Errors
     /// If a file or directory cannot be read and has no saved version.
@@ -76,11 +88,32 @@ impl RuleLoader {
         if let Some(saved) = saved.as_ref().filter(|_| !candidate.loaded.report.is_ok()) {
             candidate = self.restore(candidate, saved);
         }
+        self.uses_bundle = false;
         Ok(self.activate(candidate, errors, saved.map(|saved| saved.inventory)))
+    }
+
+    /// Loads the rules of a bundle if they are valid and their examples pass.
+    pub(super) fn load_bundle(&mut self, bundle: &Bundle) -> anyhow::Result<LoadedRules> {
+        let builtin =
+            bundle.builtin.then(|| rules::builtin_files(&RulesConfig { builtin: true, ..self.config.clone() }));
+        let file = |file: &BundleFile| RuleFile { name: format!("bundle/{}", file.name), text: file.text.clone() };
+        let candidate = self.compile(builtin.into_iter().flatten().chain(bundle.files.iter().map(file)).collect());
+        check_bundle(&candidate.loaded)?;
+        let saved = self.state_directory.as_deref().and_then(SavedRules::read);
+        let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
+        let loaded = self.activate(candidate, FileErrors::new(), inventory);
+        // The last valid configured files stay saved.
+        self.unsaved =
+            Some(SavedRules { inventory: self.status.inventory.clone(), files: configured.unwrap_or_default() });
+        self.uses_bundle = true;
+        Ok(loaded)
     }
 
     /// Reads the files again.
     pub(super) fn reload(&mut self) -> Outcome {
+        if self.uses_bundle {
+            return Outcome::Unchanged;
+        }
         let files = match self.read().into_iter().collect::<Result<Vec<_>, _>>() {
             Ok(files) => files,
             Err(error) => return self.reject(read_errors(error)),
@@ -93,8 +126,7 @@ impl RuleLoader {
         if !candidate.loaded.report.is_ok() {
             return self.reject(load_errors(&candidate.loaded.report));
         }
-        let previous = std::mem::take(&mut self.status.inventory);
-        Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), Some(previous))))
+        Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
     /// Returns which rules to load.
@@ -158,7 +190,13 @@ impl RuleLoader {
         Outcome::Failed
     }
 
-    fn activate(&mut self, candidate: Candidate, errors: FileErrors, previous: Option<Inventory>) -> LoadedRules {
+    /// The first load is compared with the `saved` rules of the previous run, all others with the active ones.
+    fn activate(&mut self, candidate: Candidate, errors: FileErrors, saved: Option<Inventory>) -> LoadedRules {
+        let previous = if self.status.inventory.sha256.is_empty() {
+            saved
+        } else {
+            Some(std::mem::take(&mut self.status.inventory))
+        };
         let Candidate { files, loaded } = candidate;
         for diagnostic in loaded.report.warnings() {
             warn!(warning = one_line(diagnostic), "rule has a warning");
@@ -174,6 +212,17 @@ impl RuleLoader {
         self.status = RulesStatus { files: loaded.digests.clone(), errors, active_errors, enabled, inventory };
         loaded
     }
+}
+
+/// Returns the first error. The aggregator has reported all that do not depend on this node.
+fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
+    if let Some(error) = loaded.report.errors().next() {
+        bail!(one_line(error));
+    }
+    ensure!(loaded.report.rules_enabled > 0, "no rule is enabled");
+    let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+    let (_, failures) = Engine::new(loaded.rules.clone(), context).check_examples();
+    failures.first().map_or(Ok(()), |failure| bail!("{failure}"))
 }
 
 fn read_errors(error: ReadError) -> FileErrors {

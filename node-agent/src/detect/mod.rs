@@ -2,6 +2,7 @@
 
 pub mod actor;
 pub mod builtin;
+mod bundles;
 mod detector;
 mod engine_pool;
 mod event_drops;
@@ -16,8 +17,10 @@ pub mod rules;
 mod saved_rules;
 mod state;
 mod token_bucket;
+mod usage;
 mod watch;
 
+pub use bundles::Bundles;
 pub use detector::{DetectCounters, Detector};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;

@@ -12,22 +12,28 @@ use tiercel_detection::{OutputContext, Priority};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{debug, error, info, warn};
 
-use super::actor::{DetectActor, InternalAlert, ReplaceRules};
+use super::actor::{DetectActor, InternalAlert, ReplaceRules, TakeUsage};
+use super::bundles::{Bundles, Step};
 use super::inventory::CHANGE_KINDS;
 use super::loader::{Outcome, RuleLoader};
-use super::rules::with_contents;
+use super::rules::{LoadedRules, with_contents};
 use super::state::RulesState;
 use super::watch::RuleWatch;
 use crate::capture::release_free;
 use crate::clock::now;
 use crate::config::Config;
 use crate::internal_alert::{self, number, text};
-use crate::metrics::counter_with;
+use crate::metrics::{counter, counter_with, gauge};
 use crate::outputs::Reopener;
+use crate::uplink::BundleExchange;
 
 const CHANGED: &str = "Tiercel internal: rules changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
 const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
+const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
+
+/// How often the limits of a trial are checked, and so about how long a wrong rule can raise alerts.
+const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Errors in an alert. The log contains all of them.
 const ERRORS_IN_ALERT_MAX: usize = 5;
@@ -58,6 +64,8 @@ pub struct Reloader {
     pub keys: KeyHashes,
     /// Has loaded the first rules.
     pub loader: RuleLoader,
+    /// Rules from the cluster and the connection to it, if the agent accepts them.
+    pub bundles: Option<(Bundles, BundleExchange)>,
     /// Watches the files since before the first load.
     pub watch: RuleWatch,
     /// The context of alerts.
@@ -96,8 +104,11 @@ impl Reloader {
 
     async fn run(mut self, mut hangup: Signal, mut user: Signal) {
         let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
+        let mut bundle_ticks = tokio::time::interval(BUNDLE_INTERVAL);
+        bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                _ = bundle_ticks.tick(), if self.bundles.is_some() => self.update_bundle().await,
                 Some(()) = hangup.recv() => {
                     self.check_configuration();
                     self.reload("SIGHUP").await;
@@ -134,13 +145,7 @@ impl Reloader {
         let writer = self.take_writer().await;
         match self.loader.reload() {
             Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
-            Outcome::Loaded(loaded) => {
-                if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
-                    return error!(%error, "failed to send new rules to detection");
-                }
-                count_reload("loaded", 1);
-                self.report_load(trigger, writer).await;
-            }
+            Outcome::Loaded(loaded) => self.replace_rules(loaded, trigger, writer).await,
             Outcome::Failed => {
                 count_reload("failed", 1);
                 self.report_errors(RELOAD_FAILED, "The previous rules stay active.").await;
@@ -148,6 +153,38 @@ impl Reloader {
         }
         self.state.replace(self.loader.status());
         release_free();
+    }
+
+    async fn update_bundle(&mut self) {
+        let (Some((bundles, uplink)), Ok(usage)) = (&mut self.bundles, self.detect.send(TakeUsage).await) else {
+            return;
+        };
+        let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
+        let status = bundles.status();
+        gauge("tiercel_agent_rule_bundle_version", "Version of the active rule bundle; 0 for the configured rules.")
+            .set(status.version as f64);
+        counter("tiercel_agent_rule_bundle_failures_total", "Rule bundles that were rejected or rolled back.")
+            .increment(failure.is_some().into());
+        uplink.report(status);
+        if let Some(rules) = rules {
+            self.replace_rules(Box::new(rules), "bundle", None).await;
+            self.report_errors(LOAD_FAILED, "The agent has no bundle and needs its configured files.").await;
+            release_free();
+        }
+        if let Some((version, reason)) = failure {
+            error!(version, reason, "rule bundle failed, using the previous rules");
+            let message = format!("Version {version}: {reason}. The previous rules are active.");
+            let fields = vec![number("bundle", version), text("reason", &reason)];
+            self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields).await;
+        }
+    }
+
+    async fn replace_rules(&mut self, loaded: Box<LoadedRules>, trigger: &'static str, writer: Option<RuleWriter>) {
+        if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
+            return error!(%error, "failed to send new rules to detection");
+        }
+        count_reload("loaded", 1);
+        self.report_load(trigger, writer).await;
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {

@@ -28,7 +28,7 @@ mod tests;
 
 pub use container::{
     ApiServer, ContainerDetails, ContainerMount, ContainerOptions, ContainerUpdate, Engine, LookupCounts, Lookups,
-    Runtime, RuntimeSockets, Socket, TableCounts, container_id_in_path, cri_messages, runtimes,
+    Runtime, RuntimeSockets, Socket, TableCounts, container_id_in_path, cri_messages, node_labels, runtimes,
 };
 pub use enricher::{Corrections, Counters, Enricher, Options};
 pub use host::{

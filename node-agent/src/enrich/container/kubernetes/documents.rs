@@ -1,8 +1,13 @@
-//! The used parts of the pod objects in the Kubernetes API.
+//! The used parts of the pod and node objects in the Kubernetes API.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Node {
+    pub(super) metadata: Metadata,
+}
 
 /// List of pods, with the resource version from which a watch can continue.
 #[derive(Debug, Deserialize)]

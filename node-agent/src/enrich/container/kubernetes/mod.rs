@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 pub(super) use pods::SharedPods;
 use tiercel_http_client::Url;
+pub use watcher::node_labels;
 pub(super) use watcher::watch;
 
 /// Connection to an API server. The defaults are those of every pod.

@@ -31,7 +31,7 @@ fn pod(version: u32, tier: &str) -> String {
 }
 
 /// Responds to the expected requests in order, to any other with 403. A watch stays open.
-fn serve(tls: Arc<rustls::ServerConfig>, answers: Vec<(&'static str, String)>) -> (Url, mpsc::Receiver<String>) {
+fn serve(tls: Arc<rustls::ServerConfig>, answers: Vec<(String, String)>) -> (Url, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
     let (sender, requests) = mpsc::channel();
@@ -49,8 +49,7 @@ fn serve(tls: Arc<rustls::ServerConfig>, answers: Vec<(&'static str, String)>) -
             let request = String::from_utf8(request).unwrap();
             let line = request.lines().next().unwrap().to_owned();
             let allowed = request.to_lowercase().contains("authorization: bearer secret\r\n");
-            let is_expected =
-                line == format!("GET /api/v1/pods?fieldSelector=spec.nodeName%3Dnode-7{expected} HTTP/1.1");
+            let is_expected = line == format!("GET /api/v1/{expected} HTTP/1.1");
             let status = if allowed && is_expected { "200 OK" } else { "403 Forbidden" };
             write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\n\r\n{body}").unwrap();
             stream.flush().unwrap();
@@ -86,22 +85,26 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
 }
 
 #[test]
-fn pods_are_listed_and_watched() {
+fn node_is_read_and_its_pods_are_listed_and_watched() {
     let directory = tempfile::tempdir().unwrap();
     let tls = tls(directory.path());
     let list = format!(r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#, pod(4, "front"));
     let changes = format!("{{\"type\": \"MODIFIED\", \"object\": {}}}\n", pod(6, "back"));
     let watch_query = "&watch=true&allowWatchBookmarks=true&timeoutSeconds=240&resourceVersion=5";
-    let (url, requests) = serve(tls, vec![("", list), (watch_query, changes)]);
+    let path = |query| format!("pods?fieldSelector=spec.nodeName%3Dnode-7{query}");
+    let node = r#"{"metadata": {"name": "node-7", "labels": {"canary": "true"}}, "spec": {}}"#.to_owned();
+    let node = ("nodes/node-7?resourceVersion=0".to_owned(), node);
+    let (url, requests) = serve(tls, vec![node, (path(""), list), (path(watch_query), changes)]);
     let token = directory.path().join("token");
     std::fs::write(&token, "secret\n").unwrap();
     let server = ApiServer { url, ca: directory.path().join("ca.pem"), token, node: "node-7".to_owned() };
 
     let pods = SharedPods::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    assert_eq!(runtime.block_on(node_labels(&server)).unwrap()["canary"], "true");
     let watched = pods.clone();
     thread::spawn(move || runtime.block_on(watch(server, watched)));
-    for _ in 0..2 {
+    for _ in 0..3 {
         requests.recv_timeout(TIMEOUT).unwrap();
     }
     let started = Instant::now();

@@ -1,13 +1,14 @@
-//! Lists and watches the pods of this node.
+//! Lists and watches the pods of this node, and reads its labels.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use tiercel_http_client::{HttpClient, HttpOptions, Response, StatusCode};
+use tiercel_http_client::{HttpClient, HttpOptions, Response, StatusCode, read_text};
 use tracing::{info, warn};
 
 use super::ApiServer;
-use super::documents::{Change, PodList};
+use super::documents::{Change, Node, PodList};
 use super::pods::SharedPods;
 
 /// Timeout for the response of the server, and for the list of pods.
@@ -41,6 +42,18 @@ pub(in crate::enrich::container) async fn watch(server: ApiServer, pods: SharedP
         tokio::time::sleep(delay.mul_f64(rand::random_range(0.5..1.5))).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
     }
+}
+
+/// Returns the labels of this node. The service account must be permitted to get nodes.
+///
+/// # Errors
+/// If the request fails.
+pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, String>> {
+    let client = client(server)?;
+    // With this version, the server responds from its cache.
+    let url = server.url.join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
+    let node: Node = serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
+    Ok(node.metadata.labels)
 }
 
 /// Lists the pods once, then watches them until an error occurs.
