@@ -61,8 +61,8 @@ fn web_ui_works_in_a_browser() {
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    for role in ["analyst", "viewer"] {
-        cluster.post(0, "/api/v1/users", &json!({ "name": role, "role": role, "password": PASSWORD })).unwrap();
+    for (name, role) in [("operator", "admin"), ("analyst", "analyst"), ("viewer", "viewer")] {
+        cluster.post(0, "/api/v1/users", &json!({ "name": name, "role": role, "password": PASSWORD })).unwrap();
     }
     // The agent replays an attack, and receives further events from the pages' test.
     let audit_webhook = free_address().unwrap();
@@ -91,6 +91,7 @@ fn web_ui_works_in_a_browser() {
         .env("TIERCEL_CA", client.ca)
         .env("TIERCEL_CERT", client.certificate)
         .env("TIERCEL_KEY", client.key)
+        .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key"))
         .env("CHROMIUM", chromium().unwrap()));
 }
 

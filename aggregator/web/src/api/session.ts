@@ -4,7 +4,7 @@ import { get, isSessionExpired, RequestError, request, revision } from "./client
 import type { Session } from "./types";
 
 export type Permission =
-  "silence" | "acknowledge" | "manage_notifications" | "manage_agents" | "manage_members" | "backup";
+  "silence" | "acknowledge" | "manage_notifications" | "manage_agents" | "manage_members" | "manage_rules" | "backup";
 
 /** `undefined` until the aggregator has responded, `null` if nobody is logged in. */
 export const session = signal<Session | null | undefined>(undefined);

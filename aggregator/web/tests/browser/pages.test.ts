@@ -151,6 +151,31 @@ test("text from attackers is shown literally", async () => {
   expect(table).not.toContain("\u202e");
 });
 
+test("a rule bundle shows its changes, and an admin rolls it back", async () => {
+  const env = { ...process.env, TIERCEL_SERVER: member(0).url };
+  const rules = (words: string[], input = "") => execFileSync(tiercelctl, ["rules", ...words], { env, input });
+  const file = (program: string) =>
+    `- rule: Miner\n  desc: d\n  condition: evt.type = execve and proc.name = ${program}\n  output: o\n  priority: ERROR\n`;
+  rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
+  rules(["push", "-", "--trial=0s"], file("xmrig"));
+  rules(["push", "-", "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
+  await page.goto("/rules");
+  await page.getByRole("link", { name: "Version 2" }).click();
+  await page.getByText(/^\+.*minerd/).waitFor();
+  await page.getByText(SHOWN).waitFor();
+  expect(await page.getByRole("button", { name: "Roll back" }).isDisabled()).toBe(true);
+  expect(await violationsInBothThemes("bundle")).toEqual([]);
+
+  const admin = await openPage(browser);
+  await logIn(admin, "operator");
+  await admin.getByRole("link", { name: "Rules", exact: true }).click();
+  await admin.getByRole("link", { name: "Version 2" }).click();
+  await admin.getByRole("button", { name: "Roll back" }).click();
+  await admin.getByRole("button", { name: "Withdraw" }).click();
+  await admin.getByRole("row", { name: /withdrawn.*rolled back by operator/ }).waitFor();
+  await admin.context().close();
+});
+
 const PATHS = ["", "alerts", "live", "silences", "agents", "receivers", "rules", "cluster", "audit", "admin"];
 
 test.each(PATHS)("/%s is accessible", async (path) => {

@@ -191,7 +191,9 @@ function AgentRow({ row: { agent, state }, version, isSelected }: { row: Row; ve
         </td>
         <td class="quiet only-wide">{agent.version}</td>
         <td class="quiet only-wide">{visible(agent.kernel)}</td>
-        <td class="mono quiet only-wide">{agent.rules_sha256.slice(0, 6)}</td>
+        <td class="mono quiet only-wide">
+          {agent.rule_bundle ? `v${agent.rule_bundle}` : agent.rules_sha256.slice(0, 6)}
+        </td>
         <td class="num quiet only-wide">{count(agent.events)}</td>
         <td class={agent.dropped > 0 ? "num" : "num dim"}>{count(agent.dropped)}</td>
       </tr>

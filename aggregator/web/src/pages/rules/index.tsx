@@ -2,14 +2,16 @@
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
-import type { Finding, Findings, Rule, Rules } from "../../api/types";
+import type { Finding, Findings, Rule, RuleBundles, Rules } from "../../api/types";
 import { Loaded, Message, Notice } from "../../components/states";
 import { count, moment, plural, visible } from "../../format";
 import { href, link, param, path, setParams } from "../../url";
+import { BundleDetails, BundleTable, isInUse } from "./bundles";
 import { RuleDetails } from "./details";
 import "./rules.css";
 
 const REFRESH_MS = 60_000;
+const BUNDLES_REFRESH_MS = 5_000;
 /** Resolved findings whose classifications are counted. */
 const FINDINGS_MAX = 1_000;
 
@@ -19,18 +21,26 @@ export function RulesPage() {
     query("/v1/findings", { status: "resolved", since: "30days", limit: FINDINGS_MAX }),
     REFRESH_MS,
   );
+  const bundles = useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ?? [];
+  const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
+  const mayDiffer = bundles.some((it) => isInUse(it) && (it.selector || it.state === "canary"));
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
   const classified = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
   return (
-    <div class={selected ? "split rules" : "rules"}>
+    <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
+        {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
-          {(value) => <RuleTable rules={value} classified={classified} selected={selected} />}
+          {(value) => <RuleTable rules={value} classified={classified} selected={selected} mayDiffer={mayDiffer} />}
         </Loaded>
       </main>
-      {selected && (
+      {(selected || bundle) && (
         <aside class="side">
-          <RuleDetails key={selected} name={selected} findings={classified.get(selected) ?? []} />
+          {bundle ? (
+            <BundleDetails key={bundle.version} bundle={bundle} />
+          ) : (
+            <RuleDetails key={selected} name={selected} findings={classified.get(selected) ?? []} />
+          )}
         </aside>
       )}
     </div>
@@ -42,31 +52,39 @@ interface Row {
   findings: Finding[];
   /** Why the rule needs review. */
   remark: string;
+  /** How it differs between agents. */
+  difference: string;
 }
 
-export function remarkOf(rule: Rule, findings: Finding[], agents: number): string {
-  const wrong = findings.filter(({ classification }) => classification && classification !== "true_positive").length;
+function differenceOf(rule: Rule, agents: number): string {
   if (rule.definitions > 1) return `${rule.definitions} different definitions`;
-  if (rule.agents < agents) return `missing on ${plural(agents - rule.agents, "agent")}`;
-  if (wrong > findings.length / 2) return "mostly benign or false positive";
-  return "";
+  return rule.agents < agents ? `missing on ${plural(agents - rule.agents, "agent")}` : "";
+}
+
+function remarkOf(findings: Finding[]): string {
+  const wrong = findings.filter(({ classification }) => classification && classification !== "true_positive").length;
+  return wrong > findings.length / 2 ? "mostly benign or false positive" : "";
 }
 
 function RuleTable({
   rules,
   classified,
   selected,
+  mayDiffer,
 }: {
   rules: Rules;
   classified: Map<string, Finding[]>;
   selected: string;
+  /** Whether pools or canary nodes have their own rules, so that differences need no review. */
+  mayDiffer: boolean;
 }) {
   const search = param("q").toLowerCase();
   const rows = rules.rules
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
       const findings = classified.get(rule.name) ?? [];
-      return { rule, findings, remark: remarkOf(rule, findings, rules.agents) };
+      const difference = differenceOf(rule, rules.agents);
+      return { rule, findings, difference, remark: (!mayDiffer && difference) || remarkOf(findings) };
     });
   const review = rows.filter(({ remark }) => remark);
   const others = rows.filter(({ remark }) => !remark);
@@ -137,7 +155,7 @@ function RuleTable({
   );
 }
 
-function RuleRow({ row: { rule, findings, remark }, isSelected }: { row: Row; isSelected: boolean }) {
+function RuleRow({ row: { rule, findings, remark, difference }, isSelected }: { row: Row; isSelected: boolean }) {
   const priority = priorityClass(rule.priority);
   return (
     <tr class={priority} aria-selected={isSelected}>
@@ -151,7 +169,11 @@ function RuleRow({ row: { rule, findings, remark }, isSelected }: { row: Row; is
       <td class="quiet only-wide">{rule.last_alert_at && moment(rule.last_alert_at)}</td>
       <td class="only-wide">{findings.length > 0 && <Classification findings={findings} />}</td>
       <td class="only-wide">
-        {remark ? <span class="warn">{remark}</span> : <span class="dim">{!rule.enabled && "disabled"}</span>}
+        {remark ? (
+          <span class="warn">{remark}</span>
+        ) : (
+          <span class="dim">{rule.enabled ? difference : "disabled"}</span>
+        )}
       </td>
     </tr>
   );
