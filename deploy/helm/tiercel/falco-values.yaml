@@ -7,6 +7,7 @@ images: ""
 imagePullSecrets: imagePullSecrets
 fullnameOverride: fullnameOverride
 customRules: ""
+ruleBundles: ""
 agent: ""
 aggregator: ""
 ingress: ""
@@ -171,7 +172,7 @@ responseActions.enabled: {"false": "", else: "- not supported"}
 falco-talon: "- not supported"
 
 # Rules and monitoring.
-falcoctl: "- the rules are part of the agent; add others to `customRules`"
+falcoctl: "- the rules are part of the agent; add others to `customRules`, or use `tiercelctl rules push falco-rules:5`"
 metrics: ""
 serviceMonitor.create: monitoring.serviceMonitor.enabled
 serviceMonitor.labels: monitoring.serviceMonitor.labels

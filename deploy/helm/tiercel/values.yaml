@@ -13,6 +13,10 @@ fullnameOverride: ""
 #       - rule: ...
 customRules: {}
 
+# Keys from `tiercelctl rules keygen`. Agents then accept rule bundles, which replace the rules above, and read the labels
+# of their nodes. See docs/fleet-rules.md.
+ruleBundles: {publicKeys: []}
+
 # One on each node.
 agent:
   # Keys of agent.yaml, such as {outputs: {stdout: {format: json}}}.

@@ -75,5 +75,6 @@ values of this chart:
     secretName: receivers
     config: {route: {receiver: chat}, receivers: [{name: chat, slack: {url_file: /etc/tiercel/secrets/slack}}]}
   certificates: {create: false}
+  ruleBundles: {publicKeys: [AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]}
   httpRoute: {enabled: true, host: tiercel.example.org, parentRefs: [{name: gateway}]}
   monitoring: {prometheusRule: {enabled: true}, serviceMonitor: {enabled: true}}

@@ -3,7 +3,9 @@
 {{- $labels := include "tiercel.labels" (list "agent" .) }}
 {{- $config := mergeOverwrite (include "tiercel.agentConfig" . | fromYaml) .Values.agent.config }}
 {{- $grpc := dig "outputs" "grpc" dict $config }}
-{{- $usesApi := dig "containers" "kubernetes_api" "enabled" false $config }}
+{{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
+{{- $readsNode := dig "node" "kubernetes_labels" false $config }}
+{{- $usesApi := or $readsPods $readsNode }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -35,7 +37,12 @@ metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
   labels: {{- $labels | nindent 4 }}
 rules:
+  {{- if $readsPods }}
   - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+  {{- end }}
+  {{- if $readsNode }}
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -211,9 +218,15 @@ stringData:
 
 {{- define "tiercel.agentConfig" -}}
 {{- $name := include "tiercel.name" . -}}
-{{- if .Values.customRules }}
-rules: {builtin: true, files: [/etc/tiercel/rules.d]}
+{{- if .Values.ruleBundles.publicKeys }}
+node: {kubernetes_labels: true}
 {{- end }}
+rules:
+  public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
+  {{- if .Values.customRules }}
+  builtin: true
+  files: [/etc/tiercel/rules.d]
+  {{- end }}
 outputs:
   stdout: {enabled: true}
   {{- if hasSuffix ":5060" (dig "outputs" "grpc" "listen" "" .Values.agent.config) }}
