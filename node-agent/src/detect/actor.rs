@@ -120,6 +120,8 @@ pub struct DetectActor {
     must_notify_capture: bool,
     metrics: DetectMetrics,
     usage: UsageMeter,
+    ticked_at: Instant,
+    heartbeat_at: Instant,
 }
 
 impl DetectActor {
@@ -141,6 +143,8 @@ impl DetectActor {
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
             usage: UsageMeter::start(0),
+            ticked_at: Instant::now(),
+            heartbeat_at: Instant::now(),
         }
     }
 
@@ -162,6 +166,18 @@ impl DetectActor {
                 actor.metrics.alerts_dropped.increment(count);
             }
         }));
+    }
+
+    /// Does the periodic work.
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        self.ticked_at = Instant::now();
+        let mut alerts = self.detector.tick();
+        if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
+            self.heartbeat_at = self.ticked_at;
+            self.heartbeat();
+            alerts.extend(self.outputs.tick(self.ticked_at, &self.context));
+        }
+        self.send(alerts, ctx);
     }
 
     fn heartbeat(&mut self) {
@@ -214,11 +230,7 @@ impl Actor for DetectActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
-        ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
-        ctx.run_interval(TICK, |actor, ctx| {
-            let alerts = actor.detector.tick();
-            actor.send(alerts, ctx);
-        });
+        ctx.run_interval(TICK, Self::tick);
     }
 }
 
@@ -230,6 +242,10 @@ impl Handler<KernelEventBatch> for DetectActor {
         let alerts = self.detector.handle(&batch);
         self.shutdown_report.count_evaluated(batch.len());
         self.send(alerts, ctx);
+        // actix runs no timer while a flood keeps the mailbox filled.
+        if self.ticked_at.elapsed() >= 2 * TICK {
+            self.tick(ctx);
+        }
     }
 }
 

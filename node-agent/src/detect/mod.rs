@@ -21,7 +21,7 @@ mod usage;
 mod watch;
 
 pub use bundles::Bundles;
-pub use detector::{DetectCounters, Detector};
+pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;
 pub use loader::RuleLoader;
