@@ -129,7 +129,9 @@ async fn run_stages(
         shutdown_report: Arc::clone(&supervision.shutdown_report),
         progress: supervision.heartbeat("detect"),
     };
-    let detect = start_on_arbiter(DetectActor::new(detector, dependencies));
+    let detect = DetectActor::new(detector, dependencies);
+    let express = detect.express();
+    let detect = start_on_arbiter(detect);
     if let Some(alert) = lost_alerts {
         detect.send(InternalAlert(Box::new(alert))).await.context("detection has stopped")?;
     }
@@ -171,6 +173,7 @@ async fn run_stages(
         context: input.context,
         state: rules_state.clone(),
         detect: detect.clone(),
+        express,
         writers: self_protection.clone().map(Addr::recipient),
     };
     reloader.start().await?;

@@ -8,13 +8,15 @@ use std::time::Instant;
 
 use actix::prelude::*;
 use tiercel_detection::{Alert, OutputContext};
+use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
 use super::detector::{Detector, TICK};
 use super::event_drops::{DropLog, DropNotice, DroppedEvents};
+use super::express::{Express, Request};
 use super::metrics::DetectMetrics;
 use super::rules::LoadedRules;
-use super::usage::{Usage, UsageMeter};
+use super::usage::UsageMeter;
 use crate::capture::SharedCapabilities;
 use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use crate::clock::now;
@@ -32,11 +34,6 @@ const MAILBOX_BATCHES_MAX: usize = 16;
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
-
-/// Returns the usage since the previous message, or since the rules were replaced.
-#[derive(Debug, Message)]
-#[rtype(result = "Usage")]
-pub(super) struct TakeUsage;
 
 /// An alert about the agent itself.
 #[derive(Debug, Message)]
@@ -120,6 +117,8 @@ pub struct DetectActor {
     must_notify_capture: bool,
     metrics: DetectMetrics,
     usage: UsageMeter,
+    express: Express,
+    requests: mpsc::Receiver<Request>,
     ticked_at: Instant,
     heartbeat_at: Instant,
 }
@@ -129,6 +128,7 @@ impl DetectActor {
     pub fn new(detector: Detector, dependencies: Dependencies) -> Self {
         let Dependencies { context, outputs, forwarder, drop_policy, failure, shutdown_report, progress } =
             dependencies;
+        let (express, requests) = Express::new();
         Self {
             detector,
             context,
@@ -143,9 +143,16 @@ impl DetectActor {
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
             usage: UsageMeter::start(0),
+            express,
+            requests,
             ticked_at: Instant::now(),
             heartbeat_at: Instant::now(),
         }
+    }
+
+    /// Returns the sender of requests that do not wait in the mailbox.
+    pub fn express(&self) -> Express {
+        self.express.clone()
     }
 
     fn send(&mut self, alerts: Vec<Alert>, ctx: &mut Context<Self>) {
@@ -171,6 +178,11 @@ impl DetectActor {
     /// Does the periodic work.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.ticked_at = Instant::now();
+        match self.requests.try_recv() {
+            Ok(Request::TakeUsage(reply)) => drop(reply.send(self.usage.take(self.dropped.total()))),
+            Ok(Request::ReplaceRules(loaded)) => self.handle(ReplaceRules(loaded), ctx),
+            Err(_) => {}
+        }
         let mut alerts = self.detector.tick();
         if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
             self.heartbeat_at = self.ticked_at;
@@ -288,14 +300,6 @@ impl Handler<ReplaceRules> for DetectActor {
         self.metrics.rules_changed();
         self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
-    }
-}
-
-impl Handler<TakeUsage> for DetectActor {
-    type Result = MessageResult<TakeUsage>;
-
-    fn handle(&mut self, _: TakeUsage, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.usage.take(self.dropped.total()))
     }
 }
 

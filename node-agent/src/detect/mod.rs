@@ -6,6 +6,7 @@ mod bundles;
 mod detector;
 mod engine_pool;
 mod event_drops;
+mod express;
 mod inventory;
 mod loader;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub use bundles::Bundles;
 pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;
+pub use express::Express;
 pub use loader::RuleLoader;
 pub use metrics::DetectMetrics;
 pub use pending_events::PendingCounts;

@@ -12,11 +12,12 @@ use tiercel_detection::{OutputContext, Priority};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{debug, error, info, warn};
 
-use super::actor::{DetectActor, InternalAlert, ReplaceRules, TakeUsage};
+use super::actor::{DetectActor, InternalAlert, ReplaceRules};
 use super::bundles::{Bundles, Step};
+use super::express::Express;
 use super::inventory::CHANGE_KINDS;
 use super::loader::{Outcome, RuleLoader};
-use super::rules::{LoadedRules, with_contents};
+use super::rules::with_contents;
 use super::state::RulesState;
 use super::watch::RuleWatch;
 use crate::capture::release_free;
@@ -73,6 +74,8 @@ pub struct Reloader {
     pub state: RulesState,
     /// Receives the new rules and the alerts.
     pub detect: Addr<DetectActor>,
+    /// Receives the rules of bundles.
+    pub express: Express,
     /// Self-protection, if it runs.
     pub writers: Option<Recipient<TakeRuleWriter>>,
 }
@@ -140,7 +143,13 @@ impl Reloader {
         let writer = self.take_writer().await;
         match self.loader.reload() {
             Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
-            Outcome::Loaded(loaded) => self.replace_rules(loaded, trigger, writer).await,
+            Outcome::Loaded(loaded) => {
+                if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
+                    return error!(%error, "failed to send new rules to detection");
+                }
+                count_reload("loaded", 1);
+                self.report_load(trigger, writer).await;
+            }
             Outcome::Failed => {
                 count_reload("failed", 1);
                 self.report_errors(RELOAD_FAILED, "The previous rules stay active.").await;
@@ -151,7 +160,7 @@ impl Reloader {
     }
 
     async fn update_bundle(&mut self) {
-        let (Some((bundles, uplink)), Ok(usage)) = (&mut self.bundles, self.detect.send(TakeUsage).await) else {
+        let (Some((bundles, uplink)), Some(usage)) = (&mut self.bundles, self.express.take_usage().await) else {
             return;
         };
         let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
@@ -161,8 +170,11 @@ impl Reloader {
         counter("tiercel_agent_rule_bundle_failures_total", "Rule bundles that were rejected or rolled back.")
             .increment(failure.is_some().into());
         uplink.report(status);
-        if let Some(rules) = rules {
-            self.replace_rules(Box::new(rules), "bundle", None).await;
+        if let Some(rules) = rules
+            && self.express.replace_rules(rules).await
+        {
+            count_reload("loaded", 1);
+            self.report_load("bundle", None).await;
             self.report_errors(LOAD_FAILED, "The agent has no bundle and needs its configured files.").await;
             release_free();
         }
@@ -172,14 +184,6 @@ impl Reloader {
             let fields = vec![number("bundle", version), text("reason", &reason)];
             self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields).await;
         }
-    }
-
-    async fn replace_rules(&mut self, loaded: Box<LoadedRules>, trigger: &'static str, writer: Option<RuleWriter>) {
-        if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
-            return error!(%error, "failed to send new rules to detection");
-        }
-        count_reload("loaded", 1);
-        self.report_load(trigger, writer).await;
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {
