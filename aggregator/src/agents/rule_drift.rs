@@ -10,7 +10,7 @@ use tiercel_detection::alert::FieldValue;
 use tiercel_detection::event::Text;
 use tiercel_detection::{Alert, Priority};
 use tiercel_raft::Cluster;
-use tiercel_triage::{Agent, AgentState, Agents, Sender, UnixMillis};
+use tiercel_triage::{Agent, AgentState, Sender, State, UnixMillis};
 use tokio_util::sync::CancellationToken;
 
 use crate::ingest::{MemorySpool, Parser, StoreAlerts as _};
@@ -36,7 +36,7 @@ pub fn report_rule_drift(
         let mut drift = RuleDrift::default();
         loop {
             tokio::time::sleep(grace / CHECKS).await;
-            let outliers = cluster.read(|state| drift.check(state.agents(), grace, Instant::now()));
+            let outliers = cluster.read(|state| drift.check(state, grace, Instant::now()));
             for outlier in outliers.into_iter().filter(|_| cluster.leads().is_ok()) {
                 match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
                     Ok(()) => drift.set_reported(&outlier.name),
@@ -74,7 +74,8 @@ struct Outlier {
 
 impl RuleDrift {
     /// Returns the agents that have been outliers for the grace period and were not reported yet.
-    fn check(&mut self, agents: &Agents, grace: Duration, now: Instant) -> Vec<Outlier> {
+    fn check(&mut self, state: &State, grace: Duration, now: Instant) -> Vec<Outlier> {
+        let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
         let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
         for (name, agent) in agents.iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
@@ -88,9 +89,11 @@ impl RuleDrift {
             }
         }
         let users = |agent: &Agent| by_digest.get(&agent.report.rules_sha256).map_or(0, Vec::len);
+        let bundle = |name: &str| state.rule_bundles().report_of(name).assigned;
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
-            let pair = agents.get(name).zip(agents.get(&companion.name));
+            let pair =
+                agents.get(name).zip(agents.get(&companion.name)).filter(|_| bundle(name) == bundle(&companion.name));
             match pair.filter(|(agent, other)| users(agent) == 1 && users(other) > 1 && are_peers(agent, other)) {
                 None => companion.agreed_at = now,
                 Some((agent, other)) if now >= companion.agreed_at + grace => outliers.push(Outlier {
@@ -130,12 +133,15 @@ impl Outlier {
 
 #[cfg(test)]
 mod tests {
-    use tiercel_triage::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Command, Policy, State};
+    use tiercel_triage::{
+        AgentChange, AgentReport, AgentUpdate, AgentUpdates, Author, AuthorKind, BundleChange, BundleReport, Command,
+        Policy, UserAction,
+    };
 
     use super::*;
 
     /// Each word is one minute and has the digest of each agent: in upper case with a new version, `-` if it has stopped.
-    /// Returns the reported agents with the minute.
+    /// `1` is that of a bundle for this agent. Returns the reported agents with the minute.
     fn reported(minutes: &str) -> String {
         let (mut state, mut drift, start) = (State::default(), RuleDrift::default(), Instant::now());
         let mut reported = Vec::new();
@@ -150,7 +156,12 @@ mod tests {
             let policy = Policy { dedup_window_ms: 1, rule_rate_per_minute: 9, rule_burst: 9, summary_interval_ms: 1 };
             let updates = digests.char_indices().map(update).collect();
             state.apply(Command::UpdateAgents(AgentUpdates { at, policy, updates }));
-            for outlier in drift.check(state.agents(), Duration::from_mins(2), start + Duration::from_mins(minute)) {
+            if let Some(agent) = digests.find('1') {
+                let author = Author::new(AuthorKind::Agent, format!("web-{agent}"));
+                let report = BundleChange::Report(BundleReport { assigned: 1, ..BundleReport::default() });
+                state.apply(Command::UserAction { at, author, action: UserAction::ChangeBundles(report) });
+            }
+            for outlier in drift.check(&state, Duration::from_mins(2), start + Duration::from_mins(minute)) {
                 drift.set_reported(&outlier.name);
                 reported.push(format!("{}@{minute}", outlier.name));
             }
@@ -168,7 +179,9 @@ mod tests {
 
     #[test]
     fn intended_differences_are_not_reported() {
-        for minutes in ["aaab aaab aaab", "aabb aab- aab-", "aaa baa bba bbb bbb", "aaa Baa Baa", "aa ab ab"] {
+        for minutes in
+            ["aaab aaab aaab", "aabb aab- aab-", "aaa baa bba bbb bbb", "aaa Baa Baa", "aa ab ab", "aaa a1a a1a"]
+        {
             assert_eq!(reported(minutes), "", "{minutes}");
         }
     }
