@@ -1,6 +1,6 @@
 //! Rules for the fleet: `tiercelctl rules` with a real cluster, real agents and a real OCI registry.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic on errors, and print what they measure")]
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

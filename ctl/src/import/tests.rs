@@ -63,7 +63,7 @@ falcoctl: {artifact: {install: {enabled: false}}}
             Not imported:
               falco.rules_files: the built-in rules are loaded first, then `customRules`
               falcosidekick.webui.user: the user `admin` sets a password with a one-time link
-              falcoctl: the rules are part of the agent; add others to `customRules`
+              falcoctl: the rules are part of the agent; add others to `customRules`, or use `tiercelctl rules push falco-rules:5`
               driver.loader: the agent has its own BPF programs
               falco.jsonOutput: unknown value
         "#]],
