@@ -98,6 +98,11 @@ pub(crate) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| message(&format!("warning: {warning}")));
 }
 
+/// Splits a text for [`Output::document`].
+pub(crate) fn lines(text: &str) -> Vec<String> {
+    text.lines().map(str::to_owned).collect()
+}
+
 /// Formats a value that can be missing.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

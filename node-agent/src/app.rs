@@ -16,7 +16,7 @@ use crate::capture::{self, KernelOptions, SharedCapabilities};
 use crate::clock::now;
 use crate::config::{CaptureSource, Config, DEFAULT_PATH, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor, Finish, InternalAlert, RuleSubscribers};
-use crate::detect::{Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
+use crate::detect::{Bundles, Detector, Reloader, RuleLoader, RuleWatch, RulesState, default_threads, rules};
 use crate::enrich::name_service::NameService;
 use crate::enrich::name_service::helper::Helper;
 use crate::input::{Input, kernel_options};
@@ -96,12 +96,16 @@ async fn run_stages(
     let recorded = rules::recorded_by(&config.capture.source);
     let watch = RuleWatch::new(config.rules.files.clone());
     let mut loader = RuleLoader::new(config.rules.clone(), recorded, state_directory.clone());
-    let rules = loader.start()?;
+    let mut bundles = config.bundles.clone().map(Bundles::new);
+    let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
     let rules_state = RulesState::default();
     let input = open_input(&config, &rules.rules)?;
     let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
     let fallback = start_fallback(config.uplink.as_ref())?;
     let uplink = config.uplink.as_ref().map(|uplink| start_uplink(uplink, fallback)).transpose()?;
+    let bundles = bundles.zip(uplink.as_ref().map(UplinkHandle::bundles));
+    // The first heartbeat already names the bundle.
+    bundles.iter().for_each(|(bundles, uplink)| uplink.report(bundles.status()));
 
     let mut supervision = Supervision { failure, shutdown_report: Arc::default(), readiness: Readiness::default() };
     let checked_rules = rules_state.clone();
@@ -126,7 +130,9 @@ async fn run_stages(
         shutdown_report: Arc::clone(&supervision.shutdown_report),
         progress: supervision.heartbeat("detect"),
     };
-    let detect = start_on_arbiter(DetectActor::new(detector, dependencies));
+    let detect = DetectActor::new(detector, dependencies);
+    let express = detect.express();
+    let detect = start_on_arbiter(detect);
     if let Some(alert) = lost_alerts {
         detect.send(InternalAlert(Box::new(alert))).await.context("detection has stopped")?;
     }
@@ -163,10 +169,12 @@ async fn run_stages(
         file: file.map(Path::to_owned),
         keys: config.keys,
         loader,
+        bundles,
         watch,
         context: input.context,
         state: rules_state.clone(),
         detect: detect.clone(),
+        express,
         writers: self_protection.clone().map(Addr::recipient),
     };
     reloader.start().await?;
@@ -184,6 +192,9 @@ async fn run_stages(
     info!(node = config.node_name, source = input.engine_name, took = ?started.elapsed(), "agent is ready");
 
     let stop = shutdown_signal.wait().await;
+    if let (Stop::Signal(_), Some(bundles)) = (&stop, &config.bundles) {
+        Bundles::end_trial(bundles);
+    }
     if let Some(audit) = audit {
         audit.stop().await;
     }

@@ -69,7 +69,7 @@ falcoctl: {artifact: {install: {enabled: false}}}
               /secrets/slack-webhookurl: value of slack.webhookurl
             Not imported:
               falco.rules_files: the built-in rules are loaded first, then `customRules`
-              falcoctl: the rules are part of the agent; add others to `customRules`
+              falcoctl: the rules are part of the agent; add others to `customRules`, or use `tiercelctl rules push falco-rules:5`
               falcosidekick.webui.user: it contains a password; pass it to `helm install` with `--set`
               driver.loader: the agent has its own BPF programs
               falco.jsonOutput: unknown value

@@ -8,12 +8,15 @@ use std::time::Instant;
 
 use actix::prelude::*;
 use tiercel_detection::{Alert, OutputContext};
+use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
 use super::detector::{Detector, TICK};
 use super::event_drops::{DropLog, DropNotice, DroppedEvents};
+use super::express::{Express, Request};
 use super::metrics::DetectMetrics;
 use super::rules::LoadedRules;
+use super::usage::UsageMeter;
 use crate::capture::SharedCapabilities;
 use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use crate::clock::now;
@@ -113,6 +116,9 @@ pub struct DetectActor {
     /// The mailbox of capture was full when the rules changed. The message is sent again with the next heartbeat.
     must_notify_capture: bool,
     metrics: DetectMetrics,
+    usage: UsageMeter,
+    express: Express,
+    requests: mpsc::Receiver<Request>,
     ticked_at: Instant,
     heartbeat_at: Instant,
 }
@@ -122,6 +128,7 @@ impl DetectActor {
     pub fn new(detector: Detector, dependencies: Dependencies) -> Self {
         let Dependencies { context, outputs, forwarder, drop_policy, failure, shutdown_report, progress } =
             dependencies;
+        let (express, requests) = Express::new();
         Self {
             detector,
             context,
@@ -135,9 +142,17 @@ impl DetectActor {
             subscribers: None,
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
+            usage: UsageMeter::start(0),
+            express,
+            requests,
             ticked_at: Instant::now(),
             heartbeat_at: Instant::now(),
         }
+    }
+
+    /// Returns the sender of requests that do not wait in the mailbox.
+    pub fn express(&self) -> Express {
+        self.express.clone()
     }
 
     fn send(&mut self, alerts: Vec<Alert>, ctx: &mut Context<Self>) {
@@ -145,6 +160,7 @@ impl DetectActor {
             return;
         }
         self.metrics.count(&alerts);
+        self.usage.count(&alerts);
         self.outputs.try_send(&alerts);
         let Some(AlertForwarder { uplink, .. }) = &self.forwarder else { return };
         self.shutdown_report.count_alerts(alerts.len());
@@ -162,6 +178,11 @@ impl DetectActor {
     /// Does the periodic work.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.ticked_at = Instant::now();
+        match self.requests.try_recv() {
+            Ok(Request::TakeUsage(reply)) => drop(reply.send(self.usage.take(self.dropped.total()))),
+            Ok(Request::ReplaceRules(loaded)) => self.handle(ReplaceRules(loaded), ctx),
+            Err(_) => {}
+        }
         let mut alerts = self.detector.tick();
         if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
             self.heartbeat_at = self.ticked_at;
@@ -277,6 +298,7 @@ impl Handler<ReplaceRules> for DetectActor {
         }
         self.detector.replace_rules(loaded.rules);
         self.metrics.rules_changed();
+        self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
     }
 }

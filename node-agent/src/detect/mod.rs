@@ -2,9 +2,11 @@
 
 pub mod actor;
 pub mod builtin;
+mod bundles;
 mod detector;
 mod engine_pool;
 mod event_drops;
+mod express;
 mod inventory;
 mod loader;
 #[cfg(test)]
@@ -16,11 +18,14 @@ pub mod rules;
 mod saved_rules;
 mod state;
 mod token_bucket;
+mod usage;
 mod watch;
 
+pub use bundles::Bundles;
 pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;
+pub use express::Express;
 pub use loader::RuleLoader;
 pub use metrics::DetectMetrics;
 pub use pending_events::PendingCounts;

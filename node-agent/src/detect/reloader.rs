@@ -13,6 +13,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{debug, error, info, warn};
 
 use super::actor::{DetectActor, InternalAlert, ReplaceRules};
+use super::bundles::{Bundles, Step};
+use super::express::Express;
 use super::inventory::CHANGE_KINDS;
 use super::loader::{Outcome, RuleLoader};
 use super::rules::with_contents;
@@ -22,11 +24,16 @@ use crate::capture::release_free;
 use crate::clock::now;
 use crate::config::Config;
 use crate::internal_alert::{self, number, text};
-use crate::metrics::counter_with;
+use crate::metrics::{counter, counter_with, gauge};
+use crate::uplink::BundleExchange;
 
 const CHANGED: &str = "Tiercel internal: rules changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
 const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
+const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
+
+/// How often the limits of a trial are checked, and so about how long a wrong rule can raise alerts.
+const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Errors in an alert. The log contains all of them.
 const ERRORS_IN_ALERT_MAX: usize = 5;
@@ -57,6 +64,8 @@ pub struct Reloader {
     pub keys: KeyHashes,
     /// Has loaded the first rules.
     pub loader: RuleLoader,
+    /// Rules from the cluster and the connection to it, if the agent accepts them.
+    pub bundles: Option<(Bundles, BundleExchange)>,
     /// Watches the files since before the first load.
     pub watch: RuleWatch,
     /// The context of alerts.
@@ -65,6 +74,8 @@ pub struct Reloader {
     pub state: RulesState,
     /// Receives the new rules and the alerts.
     pub detect: Addr<DetectActor>,
+    /// Receives the rules of bundles.
+    pub express: Express,
     /// Self-protection, if it runs.
     pub writers: Option<Recipient<TakeRuleWriter>>,
 }
@@ -92,8 +103,11 @@ impl Reloader {
 
     async fn run(mut self, mut hangup: Signal) {
         let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
+        let mut bundle_ticks = tokio::time::interval(BUNDLE_INTERVAL);
+        bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                _ = bundle_ticks.tick(), if self.bundles.is_some() => self.update_bundle().await,
                 Some(()) = hangup.recv() => {
                     self.check_configuration();
                     self.reload("SIGHUP").await;
@@ -143,6 +157,33 @@ impl Reloader {
         }
         self.state.replace(self.loader.status());
         release_free();
+    }
+
+    async fn update_bundle(&mut self) {
+        let (Some((bundles, uplink)), Some(usage)) = (&mut self.bundles, self.express.take_usage().await) else {
+            return;
+        };
+        let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
+        let status = bundles.status();
+        gauge("tiercel_agent_rule_bundle_version", "Version of the active rule bundle; 0 for the configured rules.")
+            .set(status.version as f64);
+        counter("tiercel_agent_rule_bundle_failures_total", "Rule bundles that were rejected or rolled back.")
+            .increment(failure.is_some().into());
+        uplink.report(status);
+        if let Some(rules) = rules
+            && self.express.replace_rules(rules).await
+        {
+            count_reload("loaded", 1);
+            self.report_load("bundle", None).await;
+            self.report_errors(LOAD_FAILED, "The agent has no bundle and needs its configured files.").await;
+            release_free();
+        }
+        if let Some((version, reason)) = failure {
+            error!(version, reason, "rule bundle failed, using the previous rules");
+            let message = format!("Version {version}: {reason}. The previous rules are active.");
+            let fields = vec![number("bundle", version), text("reason", &reason)];
+            self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields).await;
+        }
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {

@@ -17,7 +17,7 @@ use super::fallback::Fallback;
 use super::metrics::{NodeReport, UplinkStatus};
 use super::renewal::Renewal;
 use super::spool::{Spool, SpoolError};
-use super::worker::{COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
+use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
 
 /// The running uplink. It stops when the last handle is dropped.
 #[derive(Debug, Clone)]
@@ -25,6 +25,7 @@ pub struct UplinkHandle {
     commands: mpsc::Sender<WorkerCommand>,
     bulk: mpsc::Sender<Vec<Alert>>,
     status: SharedStatus,
+    bundles: BundleExchange,
     credentials: Credentials,
 }
 
@@ -49,6 +50,11 @@ impl UplinkHandle {
     /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink has stopped.
     pub fn try_report(&self, report: NodeReport) -> bool {
         self.commands.try_send(WorkerCommand::Report(report)).is_ok()
+    }
+
+    /// Returns the messages about rule bundles.
+    pub fn bundles(&self) -> BundleExchange {
+        self.bundles.clone()
     }
 
     /// Returns the counters and the state of the connection.
@@ -128,7 +134,13 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
     let worker = Worker::new(spool, fallback, &config, worker_inbox, bulk_inbox, connection);
-    let handle = UplinkHandle { commands, bulk, status: worker.status(), credentials: credentials.clone() };
+    let handle = UplinkHandle {
+        commands,
+        bulk,
+        status: worker.status(),
+        bundles: worker.bundles(),
+        credentials: credentials.clone(),
+    };
     let renewal = Renewal {
         credentials: credentials.clone(),
         files: config.tls,
