@@ -127,7 +127,9 @@ impl Store {
         };
         let mut add = |part: Part, rows| {
             let flow = visit(&part, rows);
-            stopped_at = part.keys.first().map(|key| Cursor::from_key(*key)).or(stopped_at);
+            // Not in a part that is newer than the query: the next page would repeat alerts.
+            let oldest = part.keys.first().map(|key| Cursor::from_key(*key)).filter(|at| !query.is_after(*at));
+            stopped_at = oldest.or(stopped_at);
             let is_over = query.cancelled.load(Ordering::Relaxed) || started.elapsed() > time_max;
             if flow.is_break() { Some(None) } else { stopped_at.filter(|_| is_over).map(Some) }
         };

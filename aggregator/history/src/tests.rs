@@ -196,6 +196,16 @@ fn stopped_search_continues_from_its_cursor() {
 }
 
 #[test]
+fn stopped_search_never_returns_to_newer_alerts() {
+    let (_directory, store) = store_with(&ten()[..6], 6);
+    store.rewrite(store.recent_keys(), |_| true).unwrap();
+    store.append(&ten()[6..]).unwrap();
+    let query = Query { limit: 5, cursor: Some(ten()[2].cursor()), ..Query::default() };
+    let page = store.page(&query, Duration::ZERO).unwrap();
+    assert_eq!((indexes(&page), page.next_cursor), (vec![2, 1], Some(ten()[0].cursor())));
+}
+
+#[test]
 fn after_returns_only_newer_alerts() {
     let (_directory, store) = store_with(&ten(), 10);
     let eighth = ten()[7].cursor();
