@@ -25,7 +25,7 @@ tests:
       - {series: 'tiercel_agent_hook_state{instance="web-1",hook="sys_exit",state="tp_btf"}', values: '1x90'}
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="bulk"}', values: '0x90'}
       # Events above the rate limit of a cgroup: the agent itself raises an alert that names the cgroup.
-      - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="refused"}', values: '0+100x90'}
+      - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="rate_limited"}', values: '0+100x90'}
       - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_ended"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="acked_by_previous_cluster"}', values: '0+1x90'}
       # Disconnected for one minute only.

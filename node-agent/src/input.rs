@@ -27,7 +27,7 @@ pub struct Input {
     pub engine_name: &'static str,
     /// When the machine was booted, in nanoseconds since the epoch.
     pub boot_ns: u64,
-    /// Where the BPF program of self-protection runs after that of the sensor.
+    /// Where the BPF program of self-protection runs after that of the capture.
     pub(crate) self_protection_slot: Option<SelfProtectionSlot>,
 }
 

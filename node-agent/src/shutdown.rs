@@ -21,7 +21,7 @@ pub enum Stop {
 }
 
 /// Reports that a stage failed and that the agent detects nothing any more. The process then exits, and systemd or
-/// Kubernetes restarts it: a sensor that looks healthy but sees nothing is the worst failure.
+/// Kubernetes restarts it: an agent that looks healthy but sees nothing is the worst failure.
 #[derive(Debug, Clone)]
 pub struct Failure(mpsc::Sender<String>);
 

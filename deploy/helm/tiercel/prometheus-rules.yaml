@@ -22,7 +22,7 @@ groups:
           runbook_url: docs/alerts.md#tiercelagenthookfailed
 
       - alert: TiercelAgentDroppingEvents
-        expr: sum by (instance) (increase(tiercel_agent_events_dropped_total{class!="refused"}[10m])) > 0
+        expr: sum by (instance) (increase(tiercel_agent_events_dropped_total{class!="rate_limited"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} events in 10 minutes.

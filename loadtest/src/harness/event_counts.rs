@@ -45,7 +45,7 @@ impl EventCounts {
             received: metric_sum(&page, "tiercel_agent_events_received_total"),
             dropped_critical: dropped("critical"),
             dropped_other: dropped("normal") + dropped("bulk") + dropped("malformed"),
-            rate_limited: dropped("refused"),
+            rate_limited: dropped("rate_limited"),
         })
     }
 

@@ -39,7 +39,7 @@ impl Default for CaptureMetrics {
             counter_with("tiercel_agent_events_captured_total", description, &[("class", class)])
         };
         let dropped = |class| {
-            let description = "Events dropped before detection, by class. Class refused: bulk events above the rate limit \
+            let description = "Events dropped before detection, by class. Class rate_limited: bulk events above the rate limit \
                                of their cgroup. Class malformed: records that could not be decoded.";
             counter_with("tiercel_agent_events_dropped_total", description, &[("class", class)])
         };
@@ -68,7 +68,7 @@ impl Default for CaptureMetrics {
             dropped_by_class: CLASSES.map(|(_, name)| dropped(name)),
             falco_dropped: FALCO_DROPS.map(|drop| falco_dropped("exit", drop)),
             dropped_malformed: dropped("malformed"),
-            dropped_rate_limited: dropped("refused"),
+            dropped_rate_limited: dropped("rate_limited"),
             processes_untracked: counter(
                 "tiercel_agent_processes_untracked_total",
                 "Processes in capture.scope that are not monitored because the scope table is full.",

@@ -24,13 +24,13 @@ const PROGRAMS: [Program; 2] = [("on_executed", "sched_process_exec"), ("on_sign
 /// The only program that adds cost to every system call.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 
-/// Map entry through which the `sys_exit` program of the sensor calls [`SYSCALL_PROGRAM`]. One program on that
+/// Map entry through which the `sys_exit` program of the capture calls [`SYSCALL_PROGRAM`]. One program on that
 /// tracepoint costs less than two.
 #[derive(Debug)]
 pub(crate) struct SelfProtectionSlot(Map);
 
 impl SelfProtectionSlot {
-    /// Name of the map in the object of the sensor.
+    /// Name of the map in the object of the capture.
     pub(super) const MAP: &str = "self_protection";
 
     pub(super) fn new(map: Map) -> Self {

@@ -33,7 +33,7 @@ pub struct DroppedEvents {
     /// Frequent events, such as open.
     pub bulk: u64,
     /// Bulk events above the rate limit of their cgroup.
-    pub refused: u64,
+    pub rate_limited: u64,
     /// Records that could not be decoded.
     pub malformed: u64,
     /// Processes (not events) in the scope that are not monitored.
@@ -44,7 +44,7 @@ impl DroppedEvents {
     /// Sums up a report.
     pub fn of(report: &DropReport) -> Self {
         let mut dropped = Self {
-            refused: report.rate_limited(),
+            rate_limited: report.rate_limited(),
             malformed: report.malformed,
             untracked: report.untracked,
             ..Self::default()
@@ -66,7 +66,7 @@ impl DroppedEvents {
 
     /// Returns the number of dropped events.
     pub fn total(self) -> u64 {
-        self.critical + self.normal + self.bulk + self.refused + self.malformed
+        self.critical + self.normal + self.bulk + self.rate_limited + self.malformed
     }
 
     /// Returns the number of dropped events with the classes that metrics have.
@@ -75,7 +75,7 @@ impl DroppedEvents {
             ("critical", self.critical),
             ("normal", self.normal),
             ("bulk", self.bulk),
-            ("refused", self.refused),
+            ("rate_limited", self.rate_limited),
             ("malformed", self.malformed),
         ]
     }
@@ -85,7 +85,7 @@ impl DroppedEvents {
             critical: self.critical.saturating_sub(earlier.critical),
             normal: self.normal.saturating_sub(earlier.normal),
             bulk: self.bulk.saturating_sub(earlier.bulk),
-            refused: self.refused.saturating_sub(earlier.refused),
+            rate_limited: self.rate_limited.saturating_sub(earlier.rate_limited),
             malformed: self.malformed.saturating_sub(earlier.malformed),
             untracked: self.untracked.saturating_sub(earlier.untracked),
         }
@@ -229,7 +229,7 @@ impl Interval {
             number("n_drops_critical", dropped.critical),
             number("n_drops_normal", dropped.normal),
             number("n_drops_bulk", dropped.bulk),
-            number("n_drops_refused", dropped.refused),
+            number("n_drops_rate_limited", dropped.rate_limited),
             number("n_drops_malformed", dropped.malformed),
             number("n_drops_since_start", self.since_start),
             number("n_processes_untracked", dropped.untracked),
@@ -251,7 +251,7 @@ impl Interval {
         let mut fields = cgroup_fields(first);
         fields.extend([
             number("n_drops", first.undelivered()),
-            number("n_drops_refused", first.rate_limited),
+            number("n_drops_rate_limited", first.rate_limited),
             number("n_cgroups", self.cgroups.len() as u64),
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
@@ -276,16 +276,16 @@ mod tests {
     use crate::capture::ClassDrops;
 
     /// Cumulative counters: dropped critical events, dropped bulk events, events above the rate limit.
-    fn report(critical: u64, bulk: u64, refused: u64) -> DropReport {
-        let row = |class, lost, refused| ClassDrops {
+    fn report(critical: u64, bulk: u64, rate_limited: u64) -> DropReport {
+        let row = |class, lost, rate_limited| ClassDrops {
             class,
             cpu: 0,
-            captured: 1000 + lost + refused,
+            captured: 1000 + lost + rate_limited,
             dropped: lost,
-            rate_limited: refused,
+            rate_limited,
         };
         DropReport {
-            classes: vec![row(Class::Critical, critical, 0), row(Class::Bulk, bulk, refused)],
+            classes: vec![row(Class::Critical, critical, 0), row(Class::Bulk, bulk, rate_limited)],
             cgroups: vec![
                 CgroupDrops {
                     id: 7,
@@ -293,7 +293,7 @@ mod tests {
                     dropped: critical,
                     rate_limited: 0,
                 },
-                CgroupDrops { id: 9, path: None, dropped: bulk, rate_limited: refused },
+                CgroupDrops { id: 9, path: None, dropped: bulk, rate_limited },
             ],
             ..DropReport::default()
         }
@@ -311,9 +311,9 @@ mod tests {
             text.extend(notice.alerts.iter().map(|alert| format!("{head}{}\n", alert.output)));
             text.extend(notice.exit.then(|| format!("{head}exit\n")));
         };
-        for &(second, critical, bulk, refused) in steps {
+        for &(second, critical, bulk, rate_limited) in steps {
             end = Timestamp(second * 1_000_000_000);
-            print("", log.update(report(critical, bulk, refused), end, &context));
+            print("", log.update(report(critical, bulk, rate_limited), end, &context));
         }
         print("end ", log.finish(end, &context));
         expected.assert_eq(&text);
@@ -330,9 +330,9 @@ mod tests {
             DropPolicy::default(),
             &[(1, 0, 0, 0), (2, 0, 5, 0), (3, 0, 9, 0), (4, 1, 9, 0), (13, 1, 9, 0), (14, 1, 10, 0), (20, 1, 11, 0)],
             expect![[r#"
-                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_refused=0 n_drops_since_start=5 n_processes_untracked=0)
-                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_refused=0 n_drops_since_start=10 n_processes_untracked=0)
-                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7 s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_refused=0 n_drops_since_start=12 n_processes_untracked=0)
+                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_processes_untracked=0)
+                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_processes_untracked=0)
+                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7 s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=12 n_processes_untracked=0)
             "#]],
         );
     }
@@ -343,8 +343,8 @@ mod tests {
             DropPolicy::default(),
             &[(1, 0, 0, 0), (2, 0, 600, 500)],
             expect![[r#"
-            00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_refused=500 n_drops_since_start=1100 n_processes_untracked=0)
-            00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 causes more events than the agent can process: 600 dropped because a buffer was full, 500 above the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_refused=500)
+            00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=500 n_drops_since_start=1100 n_processes_untracked=0)
+            00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 causes more events than the agent can process: 600 dropped because a buffer was full, 500 above the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_rate_limited=500)
         "#]],
         );
     }

@@ -6,7 +6,7 @@ use super::{Corrections, Enricher};
 use crate::metrics::{counter, counter_with, gauge};
 
 /// Results of metadata lookups, as values of the label `result`.
-const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "refused"];
+const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
 
 /// Metrics of an [`Enricher`].
 #[derive(Debug)]

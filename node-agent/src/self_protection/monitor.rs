@@ -35,7 +35,7 @@ const EVENTS_MAX: usize = 1_024;
 pub struct MonitorOptions {
     /// Whether to detect debuggers, memory accesses and bpf(2) calls, which needs a program at the end of system calls.
     pub syscalls: bool,
-    /// Where this program runs after that of the sensor, which is cheaper than two separate programs.
+    /// Where this program runs after that of the capture, which is cheaper than two separate programs.
     pub(crate) slot: Option<SelfProtectionSlot>,
     /// The files of the agent.
     pub files: FileWatch,

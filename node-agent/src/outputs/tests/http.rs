@@ -123,8 +123,8 @@ fn requested_delay_is_respected() {
 fn permanently_rejected_alert_is_dropped() {
     let (url, requests) = server([400, 200]);
     let mut outputs = posting(&url, None);
-    outputs.try_send(&[alert("refused"), alert("taken")]);
-    assert!(next(&requests).contains("\"output\":\"refused\""));
+    outputs.try_send(&[alert("rejected"), alert("taken")]);
+    assert!(next(&requests).contains("\"output\":\"rejected\""));
     assert!(next(&requests).contains("\"output\":\"taken\""));
     assert!(outputs.finish(soon()));
 }
