@@ -17,7 +17,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster bench-web fuzz check fix
+.PHONY: help setup build docs packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster bench-web fuzz check check-dependencies fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -119,11 +119,13 @@ fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
 	@dev/setup.sh fuzz
 	@dev/fuzz.sh $(FUZZ_SECONDS)
 
-check: ## check format, lints and dependencies; changes nothing
-	@dev/setup.sh check
+check: check-dependencies ## check format, lints and dependencies; changes nothing
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
-	$(CARGO) deny --locked check bans licenses sources
+
+check-dependencies:
+	@dev/setup.sh check
+	PATH="$$PATH:$(CURDIR)/.tools/deny/bin" $(CARGO) deny --locked check bans licenses sources
 
 fix: ## format the code and apply lint suggestions
 	$(CARGO) fmt --all

@@ -203,10 +203,7 @@ install_python_tools() {
 install_conda_servers() {
   local tools
   tools=$(realpath "$(dirname "$0")/../.tools")
-  [ ! -e "$tools/bin/opensearch" ] || return 0
-  say "installing: opensearch, ntfy"
-  if command -v micromamba >/dev/null &&
-    micromamba create --yes --quiet --prefix "$tools/servers" --channel conda-forge opensearch=3 ntfy=2 >/dev/null; then
+  if need_conda_packages servers opensearch=3 ntfy=2; then
     ln -sf ../servers/bin/ntfy "$tools/bin/ntfy"
     ln -sf ../../dev/opensearch.sh "$tools/bin/opensearch"
   else
@@ -273,6 +270,6 @@ case $purpose in
     need_mdbook || say "mdbook is not available; the tests will not build the book"
     ;;
   fuzz) need_cargo_tool fuzz cargo-fuzz ;;
-  check) need_cargo_tool deny cargo-deny ;;
+  check) command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19 || need_cargo_tool deny cargo-deny ;;
   *) fail "unknown purpose '$purpose': expected build, test, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac
