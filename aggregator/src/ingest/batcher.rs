@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tiercel_detection::event::Text;
 use tiercel_proto::Lane;
 
-use tiercel_triage::{Batch, Grouping, Item, Origin, Target};
+use tiercel_triage::{Batch, Grouping, Item, Origin, Target, is_reserved};
 
 /// Size limit of a proposal. It must reach each member within one heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
@@ -175,10 +175,12 @@ fn item_bytes(item: &Item) -> usize {
         }
 }
 
-fn is_urgent(batch: &Batch) -> bool {
+/// Whether a batch has critical alerts and may overtake others. The batches of an agent must keep their order within a
+/// lane; the HTTP input submits one at a time.
+pub(super) fn is_urgent(batch: &Batch) -> bool {
     match &batch.origin {
-        Origin::Spool { lane, .. } => *lane == Lane::Critical,
-        Origin::Direct => batch.items.iter().any(|item| match item {
+        Origin::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
+        Origin::Spool { .. } | Origin::Direct => batch.items.iter().any(|item| match item {
             Item::Alert(alert) => Lane::of(alert.priority) == Lane::Critical,
             Item::Skip { .. } | Item::Invalid { .. } => false,
         }),
