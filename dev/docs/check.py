@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
-COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#)\n]*)", re.M)
+COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M)
 MARKS = ["", "test", "test-packages", "test-images", "test-cluster"]
 
 

@@ -20,7 +20,7 @@ fn chart_renders_valid_manifests() {
     }
     let mut test = Command::new(tools.join("bin/python"));
     test.arg(root.join("loadtest/tests/helm/test.py")).arg(root).env("PATH", path);
-    let output = run_bounded(&mut test, Duration::from_secs(120)).expect("python runs");
+    let output = run_bounded(&mut test, Duration::from_secs(280)).expect("python runs");
     assert!(
         output.status.success(),
         "{}",

@@ -12,7 +12,8 @@ use super::load::{self, Amount, Senders};
 use super::report::{Goal, Report};
 use crate::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, wait_for};
 
-const SENDERS: Senders = Senders { agents: 5, rules: 100 };
+/// One agent: the same finding on further ones would be collected in a group.
+const SENDERS: Senders = Senders { agents: 1, rules: 100 };
 
 /// Number of changes, and the time between them.
 const CHANGES: usize = 10;

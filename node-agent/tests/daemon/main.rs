@@ -371,7 +371,7 @@ fn unacked_alerts_survive_a_restart() {
     agent.wait("both alerts are spooled", || agent.metric("tiercel_agent_alerts_spooled_total") == 2);
     assert_eq!(agent.metric("tiercel_agent_alerts_total"), 2);
     assert_eq!(agent.metric("tiercel_agent_spool_alerts_pending"), 2);
-    assert!(agent.get("/readyz").contains("not connected ("), "{}", agent.get("/readyz"));
+    agent.wait("the failed connection is reported", || agent.get("/readyz").contains("not connected ("));
     let (status, folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
 
