@@ -103,6 +103,7 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
               - name: loki
                 loki:
                   url: http://loki:3100
+                matchers: ["priority <= error"]
               - name: webhook
                 webhook:
                   url: http://soar:8080/falco
@@ -115,7 +116,6 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
               slack.footer: messages have a link to the web UI instead, with `external_url`
               teams: disabled in falcosidekick
               loki.checkcert: certificates are always verified; set `ca_file` to the CA or to the certificate of the server
-              loki.minimumpriority: an archive gets all alerts
               webhook.customheaders.X-Api-Key: it may be a secret; add it to `headers` yourself
               slack.color: no equivalent
         "#]],

@@ -21,7 +21,7 @@ fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let path = directory.path().display();
     let input = match protocol {
         Protocol::Udp => format!(
-            "module(load=\"imudp\")\ninput(type=\"imudp\" address=\"127.0.0.1\" port=\"{port}\")\nmodule(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
+            "module(load=\"imudp\")\ninput(type=\"imudp\" rcvbufSize=\"8m\" address=\"127.0.0.1\" port=\"{port}\")\nmodule(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
         ),
         Protocol::Tcp => format!("module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"),
         Protocol::Tls => format!(
