@@ -110,6 +110,8 @@ impl Tail {
         if self.first_cached().is_some_and(|first| start < first) {
             return None;
         }
+        // A previous leader may still ask for entries after the end of its truncated log.
+        let end = end.max(start);
         let mut bytes = 0;
         let entries = self
             .cached

@@ -53,6 +53,17 @@ fn indexes(entries: &[Entry]) -> Vec<u64> {
 }
 
 #[tokio::test]
+async fn entries_after_the_end_of_a_truncated_log_are_absent() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
+    log.blocking_append(blanks(1..=20)).await.unwrap();
+    log.truncate(log_id(2, 1, 16)).await.unwrap();
+    for (start, expected) in [(15, &[15][..]), (16, &[]), (18, &[])] {
+        assert_eq!(indexes(&log.limited_get_log_entries(start, 21).await.unwrap()), expected);
+    }
+}
+
+#[tokio::test]
 async fn log_is_the_same_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log.redb");
