@@ -1,7 +1,5 @@
 //! Schemathesis sends valid and invalid requests to every route of the OpenAPI document.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::process::Command;
 
 use serde_json::json;

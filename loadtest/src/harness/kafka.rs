@@ -68,7 +68,9 @@ impl Kafka {
     /// Fails if the broker does not respond.
     pub fn messages(&self) -> anyhow::Result<u64> {
         let offset = self.runtime.block_on(self.partition.get_offset(OffsetAt::Latest))?;
-        u64::try_from(offset).context("the offset is negative")
+        // Tansu returns an offset within the last batch.
+        let (last, _) = self.runtime.block_on(self.partition.fetch_records((offset - 1).max(0), 1..4 << 20, 10))?;
+        u64::try_from(last.last().map_or(offset, |last| last.offset + 1)).context("the offset is negative")
     }
 
     /// Returns the process.
