@@ -123,6 +123,19 @@ fn damage_is_reported_with_its_position() {
     );
 }
 
+#[test]
+fn flipped_bit_is_detected_unless_it_names_another_readable_version() {
+    let intact = recorded(&[1, 2, 3]);
+    for bit in 0..intact.len() * 8 {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(mut recording) = open(&bytes) {
+            assert_eq!(bit / 8, super::MAGIC.len());
+            assert_eq!(events(&mut recording.source), events(&mut open(&intact).unwrap().source));
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn truncated_file_is_an_error_or_shorter(cut in 0usize..4096) {
@@ -133,14 +146,6 @@ proptest! {
             Err(RecordingError::Damaged { offset, .. }) => prop_assert!(offset <= cut as u64),
             Err(error) => prop_assert!(matches!(error, RecordingError::NotARecording), "{error}"),
         }
-    }
-
-    #[test]
-    fn flipped_bit_is_always_detected(position in any::<prop::sample::Index>(), bit in 0u8..8) {
-        let mut bytes = recorded(&[1, 2, 3]);
-        let position = position.index(bytes.len());
-        bytes[position] ^= 1 << bit;
-        prop_assert!(open(&bytes).is_err());
     }
 
     #[test]
