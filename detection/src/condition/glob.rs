@@ -53,12 +53,16 @@ impl Glob {
         pattern.contains(['*', '?', '['])
     }
 
-    /// Returns the start and the end of every matching text; `None` if the pattern is not compared bytewise.
-    pub(super) fn literal_ends(&self) -> Option<(&[u8], &[u8])> {
+    /// Returns the constants between the wildcards: every matching text contains them. None if case is ignored.
+    pub(super) fn literals(&self) -> Vec<Vec<u8>> {
         match &self.shape {
-            Shape::Exact(text) => Some((text, text)),
-            Shape::Pieces { first, last, .. } => Some((first, last)),
-            Shape::General(_) => None,
+            Shape::Exact(text) => vec![text.clone()],
+            Shape::Pieces { first, middle, last } => {
+                let middle = middle.iter().map(|text| text.needle().to_vec());
+                std::iter::once(first.clone()).chain(middle).chain([last.clone()]).collect()
+            }
+            Shape::General(_) if self.fold_case => Vec::new(),
+            Shape::General(tokens) => tokens.split(|it| !matches!(it, Token::Unit(_))).filter_map(literal).collect(),
         }
     }
 
@@ -83,18 +87,20 @@ fn in_order(texts: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool 
     })
 }
 
-fn shape(tokens: Vec<Token>, fold_case: bool) -> Shape {
-    let literal = |tokens: &[Token]| -> Option<Vec<u8>> {
-        let mut text = Vec::new();
-        for token in tokens {
-            let Token::Unit(unit) = token else { return None };
-            match char::from_u32(*unit) {
-                Some(character) => text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
-                None => text.push(u8::try_from(unit - BYTES).ok()?),
-            }
+/// Returns the text of tokens without wildcards.
+fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    for token in tokens {
+        let Token::Unit(unit) = token else { return None };
+        match char::from_u32(*unit) {
+            Some(character) => text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
+            None => text.push(u8::try_from(unit - BYTES).ok()?),
         }
-        Some(text)
-    };
+    }
+    Some(text)
+}
+
+fn shape(tokens: Vec<Token>, fold_case: bool) -> Shape {
     let pieces: Option<Vec<Vec<u8>>> = tokens.split(|token| matches!(token, Token::Many)).map(literal).collect();
     match pieces.as_deref() {
         Some([only]) if !fold_case => Shape::Exact(only.clone()),

@@ -17,6 +17,9 @@ use crate::kernel_filter::{
 /// The result for the highest known error number.
 const ERRNO_MIN: i64 = -133;
 
+/// A constant of this length in a glob is selective enough.
+const LITERAL_BYTES_MIN: usize = 4;
+
 /// Parameters that contain a path.
 const PATH_PARAMETERS: [&str; 8] = ["path", "name", "filename", "pathname", "oldpath", "newpath", "linkpath", "target"];
 
@@ -208,10 +211,9 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
         TextTest::EndsWith(end) => text(end).map(|it| PathPatterns::suffixes([it])),
         TextTest::Contains(finder) => text(finder.needle()).map(PathPatterns::part),
         TextTest::Glob(glob) => {
-            let Some((first, last)) = glob.literal_ends() else { return Terms::all() };
-            let begins = text(first).filter(|it| it.len() > 1).map(|it| PathPatterns::prefixes([it]));
-            let ends = text(last).filter(|it| !it.is_empty()).map(|it| PathPatterns::suffixes([it]));
-            return paths(subject, begins).and(&paths(subject, ends));
+            // The end of a path says more than its start, unless it is very short.
+            let literal = glob.literals().into_iter().max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
+            literal.and_then(|it| text(&it)).filter(|it| it.len() > 1).map(PathPatterns::part)
         }
         // This test ignores empty components, which given paths may contain.
         TextTest::PathMatch(set) if subject == PathSubject::Descriptor => beginnings(set),

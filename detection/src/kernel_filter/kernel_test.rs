@@ -60,9 +60,9 @@ pub const PROTOCOLS: [L4Protocol; 5] =
 ///
 /// An event may be filtered by path only if all names are known for which rules are evaluated. An opened file has
 /// three: the given path, the path from the kernel, and the canonical path of its device and inode. The following opens
-/// are therefore never filtered: relative or cut paths and paths with a trailing slash, `//` or `/.`, because only user
-/// space normalises them; files whose device and inode are named by rules; and regular files with several links, whose
-/// names user space determines. For all others the given path and the path from the kernel are tested.
+/// are therefore never filtered: cut paths, files whose device and inode are named by rules, and regular files with
+/// several links, whose names user space determines. Relative paths and paths that are not normalised may only be
+/// filtered by a test that does not depend on the order of their components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
     /// The path of the descriptor, with each of its names: given and made absolute, resolved by the kernel, and

@@ -5,8 +5,8 @@ use crate::event::Text;
 /// Maximum number of texts, limited by the size of a BPF map. A larger set is omitted from its filter.
 const TEXTS_MAX: usize = 1_024;
 
-/// Maximum number of suffixes and substrings, because each requires its own search in the path.
-const SCANS_MAX: usize = 64;
+/// Maximum number of suffixes and substrings, because each is compared with all other texts when filters are merged.
+const SCANS_MAX: usize = 128;
 
 /// Patterns of which one must match. Redundant patterns are removed and each list is sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -57,7 +57,7 @@ const PATHS: [&str; 14] = [
 ];
 
 /// Constants in conditions.
-const PARTS: [&str; 14] = [
+const PARTS: [&str; 16] = [
     "/etc/shadow",
     "/etc/",
     "/etc",
@@ -68,6 +68,8 @@ const PARTS: [&str; 14] = [
     "/proc/*/environ",
     "/home/*/.ssh/*",
     "*shadow",
+    "*/.ssh/?*",
+    "/[a-f]tc/sha*w",
     "cert",
     "x",
     "environ",
