@@ -1,74 +1,90 @@
-//! Overhead of the agent: slowdown of three loops, CPU time, memory and start-up time. Only reports.
+//! Overhead of the agent: slowdown of other programs, CPU time, latency, memory and start-up time. Only reports.
 //!
 //! Run with `make bench-sensor`; needs root, a kernel with BTF, and an agent built in the same profile. The variants
-//! run alternately; the medians are reported. The time of a loop is the CPU time of its program, which hardly depends
-//! on other load. The scope of the agent is limited to the loops.
+//! run alternately. `TIERCEL_BENCH_BASELINE` names another build of the agent to compare with. The time of a load is
+//! the CPU time of its programs. The scope of the agent is limited to the loads.
 
 #![cfg_attr(not(target_arch = "x86_64"), allow(unused, reason = "the loops are x86-64 programs"))]
 #![expect(clippy::print_stdout, reason = "output of the benchmark")]
 
-use std::fs;
-use std::io::{Read as _, Write as _};
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use jiff::Timestamp;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_loadtest::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, connect_loop, default_rules, exec_loop,
-    idle_processes, metric_sum, missing_kernel_support, official_rules, open_loop, processor_ns, resident_mib, skip,
-    wait_for,
+    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, binary, connect_loop, default_rules,
+    exec_loop, idle_processes, missing_kernel_support, official_rules, open_loop, peak_resident_mib, processor_ns,
+    resident_mib, skip, wait_for,
 };
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
-const ROUNDS: usize = 5;
-/// Time limit of a loop on a busy machine.
+const ROUNDS: usize = 6;
+/// Runs of a load in each round. The fastest counts, because other guests of a virtual machine's host only add time.
+const RUNS: u32 = 5;
+/// Time limit of a load on a busy machine.
 const LOOP_LIMIT: Duration = Duration::from_secs(120);
 /// Number of idle processes in the last memory measurement.
 const IDLE_PROCESSES: u64 = 10_000;
+/// Alerts for the latency in each round, and the pause before each, in which the agent becomes idle.
+const ALERTS: usize = 100;
+const ALERT_PAUSE: Duration = Duration::from_millis(23);
 
-/// Results of Falco, measured on another machine with two CPUs.
-const FALCO: &str = "\
-Falco 0.44.1, measured earlier on another machine with two CPUs:
-  stable file (25 rules): open loop 2.4 to 2.8 times slower, 1.5 to 2.4 us of CPU time per event
-  all three files (93 rules): 54 % of the events of the open loop dropped, 5.4 to 6.4 us of CPU time per event
-  58 to 64 MB resident, 2.0 to 2.7 s from start to ready";
+/// Part of every variant. Alone, it shows the cost of the hooks without any rule about files or sockets.
+const MARKER_RULE: &str =
+    "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
 
-/// Loop with its number of repetitions.
+const EVERYDAY: &str = r#"#!/bin/sh -e
+cd "$(dirname "$0")"
+printf '#include <%s.h>\n' stdio stdlib netdb pthread >hello.c
+echo 'int main(void) { return !puts("hello"); }' >>hello.c
+cc -O2 -o hello hello.c
+grep -r -c ioctl /usr/include/linux | sort >counts
+tar -C /usr/include -c linux | gzip -1 >headers.tar.gz
+"#;
+
+/// Falco 0.44.1 with its official rules, measured earlier on another machine with two CPUs and with similar loads.
+const FALCO: [(&str, &str); 10] = [
+    ("open /dev/null, ratio", "1.58"),
+    ("fork and exec, ratio", "1.08"),
+    ("connect, ratio", "1.17"),
+    ("compile, search, pack, ratio", "1.15"),
+    ("start, s", "1.38"),
+    ("exec to alert p50, ms", "2.9"),
+    ("exec to alert p99, ms", "4.4"),
+    ("memory idle, MiB", "65"),
+    ("memory after the loads, MiB", "53"),
+    ("memory peak, MiB", "65"),
+];
+
+/// A program that repeats an operation.
 struct Load {
     name: &'static str,
     count: u64,
     path: PathBuf,
 }
 
-/// Rule files of the agent; `None` without agent.
+/// An agent and its rules.
 struct Variant {
     name: &'static str,
-    rules: Option<Vec<PathBuf>>,
+    program: PathBuf,
+    rules: Vec<PathBuf>,
 }
 
-/// Cost per repetition of a loop.
-#[derive(Debug, Clone, Copy, Default)]
-struct Cost {
-    /// CPU time of the loop.
-    loop_ns: f64,
-    /// CPU time of the agent.
-    agent_ns: f64,
-    /// Events received by the agent.
-    events: f64,
-    /// System calls filtered by the BPF programs.
-    filtered: f64,
-}
+/// The named results of one variant in one round.
+type Round = Vec<(String, f64)>;
 
-/// Start-up time and memory of an agent.
-#[derive(Debug, Clone, Copy, Default)]
-struct Footprint {
-    start_ms: f64,
-    idle_mib: f64,
-    after_mib: f64,
-    processes_mib: f64,
+struct Bench {
+    scratch: Scratch,
+    scope: Scope,
+    loads: Vec<Load>,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -78,126 +94,155 @@ fn main() -> anyhow::Result<()> {
     }
     let _lock = KernelLock::take()?;
     let scratch = Scratch::new("bench")?;
-    let scope = Scope::create("bench")?;
-    let loads = loads(&scratch)?;
-    let variants = variants();
-    let rounds = std::env::var("TIERCEL_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())?;
-    let mut costs = vec![vec![Vec::new(); loads.len()]; variants.len()];
-    let mut footprints = vec![Vec::new(); variants.len()];
-    for round in 0..rounds {
-        for (variant, (costs, footprints)) in variants.iter().zip(costs.iter_mut().zip(&mut footprints)) {
-            let directory = scratch.join(&format!("{}-{round}", variant.name.replace(' ', "-")));
-            measure(variant, &loads, &scope, &directory, costs, footprints).with_context(|| variant.name)?;
+    let variants = variants(&scratch)?;
+    let bench = Bench { loads: loads(&scratch)?, scope: Scope::create("bench")?, scratch };
+    let mut results = vec![Vec::new(); variants.len()];
+    for round in 0..std::env::var("TIERCEL_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())? {
+        for (index, (variant, rounds)) in variants.iter().zip(&mut results).enumerate() {
+            let directory = bench.scratch.join(&format!("agent-{index}-{round}"));
+            rounds.push(bench.measure(variant, &directory).context(variant.name)?);
         }
     }
-    print(&variants, &loads, &costs, &footprints);
+    print(&variants, &results);
     Ok(())
 }
 
-fn loads(scratch: &Scratch) -> anyhow::Result<[Load; 3]> {
+fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
     let write = |name: &'static str, count, program: StaticProgram| {
-        let path = scratch.join(&name.replace(' ', "-"));
+        let path = scratch.join(&name.replace([' ', '/'], "-"));
         program.write(&path).map(|()| Load { name, count, path })
     };
-    let [opens, execs, connections] = [200_000, 1_000, 5_000];
-    Ok([
-        write("open and close", opens, open_loop(opens))?,
+    let everyday = scratch.join("everyday");
+    fs::write(&everyday, EVERYDAY)?;
+    fs::set_permissions(&everyday, fs::Permissions::from_mode(0o755))?;
+    let [opens, execs, connections] = [30_000, 400, 2_500];
+    Ok(vec![
+        write("open /dev/null", opens, open_loop(opens, "/dev/null"))?,
+        write("open a file", opens, open_loop(opens, "/usr/include/linux/types.h"))?,
         write("fork and exec", execs, exec_loop(execs, &scratch.join("nothing"))?)?,
-        write("connect and accept", connections, connect_loop(connections)?)?,
+        write("connect", connections, connect_loop(connections)?)?,
+        Load { name: "compile, search, pack", count: 1, path: everyday },
     ])
 }
 
-fn variants() -> Vec<Variant> {
-    let official = official_rules();
-    if official.is_none() {
-        skip("official rules", "TIERCEL_COMPAT_DIR has no `rules`");
-    }
-    let official = official.map(|files| Variant { name: "official rules", rules: Some(files) });
-    let own = Variant { name: "default rules", rules: Some(vec![default_rules()]) };
-    [Variant { name: "bare machine", rules: None }].into_iter().chain(official).chain([own]).collect()
-}
-
-/// Runs one round of a variant: starts an agent, runs all loops, then measures memory with idle processes.
-fn measure(
-    variant: &Variant,
-    loads: &[Load],
-    scope: &Scope,
-    directory: &Path,
-    costs: &mut [Vec<Cost>],
-    footprints: &mut Vec<Footprint>,
-) -> anyhow::Result<()> {
-    let Some(rules) = &variant.rules else {
-        for (load, costs) in loads.iter().zip(costs) {
-            costs.push(Cost { loop_ns: run(load, scope)?, ..Cost::default() });
-        }
-        return Ok(());
+fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
+    let marker = scratch.join("marker.yaml");
+    fs::write(&marker, MARKER_RULE)?;
+    let variant = |name, program: &Path, rules: &[PathBuf]| Variant {
+        name,
+        program: program.to_owned(),
+        rules: std::iter::once(&marker).chain(rules).cloned().collect(),
     };
-    let setup = AgentSetup { rules: rules.clone(), scope: scope.section(), uplink: None };
-    let started = Instant::now();
-    let mut agent = Agent::start(directory, &setup)?;
-    let start_ms = started.elapsed().as_secs_f64() * 1e3;
-    let pid = agent.daemon().pid();
-    let idle_mib = resident_mib(pid)?;
-    for (load, costs) in loads.iter().zip(costs) {
-        costs.push(run_monitored(load, scope, &agent)?);
+    let agent = binary("tiercel-agent")?;
+    let mut variants =
+        vec![variant("one exec rule", &agent, &[]), variant("default rules", &agent, &[default_rules()])];
+    match official_rules() {
+        Some(rules) => variants.push(variant("official rules", &agent, &rules)),
+        None => skip("official rules", "TIERCEL_COMPAT_DIR has no `rules`"),
     }
-    let after_mib = resident_mib(pid)?;
-    let processes_mib = with_idle_processes(scope, directory, || {
-        EventCounts::settled(&agent)?;
-        resident_mib(pid)
-    })?;
-    footprints.push(Footprint { start_ms, idle_mib, after_mib, processes_mib });
-    agent.terminate()
+    if let Some(baseline) = std::env::var_os("TIERCEL_BENCH_BASELINE") {
+        let rules = official_rules().unwrap_or_else(|| vec![default_rules()]);
+        variants.push(variant("the same, baseline", baseline.as_ref(), &rules));
+    }
+    Ok(variants)
 }
 
-/// Runs a loop in the scope of an agent.
-fn run_monitored(load: &Load, scope: &Scope, agent: &Agent) -> anyhow::Result<Cost> {
-    let pid = agent.daemon().pid();
-    let filtered = || anyhow::Ok(metric_sum(&agent.metrics()?, "tiercel_agent_syscalls_filtered_total"));
-    let (events_before, filtered_before) = (EventCounts::settled(agent)?, filtered()?);
-    let cpu = processor_ns(pid)?;
-    let loop_ns = run(load, scope)?;
-    let after = EventCounts::settled(agent)?;
-    let each = |total: f64| total / load.count as f64;
-    Ok(Cost {
-        loop_ns,
-        agent_ns: each(processor_ns(pid)? - cpu),
-        events: each(after.since(&events_before).received as f64),
-        filtered: each((filtered()? - filtered_before) as f64),
-    })
+impl Bench {
+    /// Runs the loads without an agent, and then all measurements with one.
+    fn measure(&self, variant: &Variant, directory: &Path) -> anyhow::Result<Round> {
+        let bare = self.loads.iter().map(|load| self.fastest_ns(load)).collect::<anyhow::Result<Vec<_>>>()?;
+        let setup = AgentSetup { rules: variant.rules.clone(), scope: self.scope.section(), uplink: None };
+        let started = Instant::now();
+        let mut agent = Agent::start_program(&variant.program, directory, &setup, |_| ())?;
+        let start = started.elapsed();
+        let pid = agent.daemon().pid();
+        let idle_mib = resident_mib(pid)?;
+        let mut round = Round::new();
+        for (load, bare_ns) in self.loads.iter().zip(bare) {
+            let before = processor_ns(pid)?;
+            round.push((format!("{}, ratio", load.name), self.fastest_ns(load)? / bare_ns));
+            let agent_ns = (processor_ns(pid)? - before) / f64::from(RUNS);
+            round.push(("  without agent, µs".to_owned(), bare_ns / load.count as f64 / 1e3));
+            round.push(("  CPU of the agent, % of that".to_owned(), 100.0 * agent_ns / bare_ns));
+        }
+        let idle_percent = cpu_percent(pid)?;
+        let latencies = self.latencies_ms(&agent)?;
+        let others = [
+            ("start, s", start.as_secs_f64()),
+            ("idle CPU, %", idle_percent),
+            ("exec to alert p50, ms", latencies[ALERTS / 2]),
+            ("exec to alert p99, ms", latencies[ALERTS * 99 / 100 - 1]),
+            ("memory idle, MiB", idle_mib),
+            ("memory after the loads, MiB", resident_mib(pid)?),
+            ("memory peak, MiB", peak_resident_mib(pid)?),
+            ("with 10,000 processes, MiB", self.with_idle_processes(&agent)?),
+            ("dropped events", EventCounts::settled(&agent)?.dropped() as f64),
+        ];
+        round.extend(others.map(|(name, value)| (name.to_owned(), value)));
+        agent.terminate().map(|()| round)
+    }
+
+    /// Returns the CPU time of the fastest run of a load.
+    fn fastest_ns(&self, load: &Load) -> anyhow::Result<f64> {
+        (0..RUNS).try_fold(f64::INFINITY, |fastest, _| {
+            let before = children_ns()?;
+            let mut program = self.start(&load.path)?;
+            program.stdin.take().context("the load has no input")?.write_all(b"!")?;
+            let status = wait_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
+            anyhow::ensure!(status.success(), "{}: {status}", load.name);
+            Ok(fastest.min(children_ns()? - before))
+        })
+    }
+
+    fn start(&self, path: &Path) -> std::io::Result<Child> {
+        self.scope.command(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()
+    }
+
+    /// Returns the sorted times from the timestamp of an event until its alert is in the file.
+    fn latencies_ms(&self, agent: &Agent) -> anyhow::Result<Vec<f64>> {
+        let marker = self.scratch.join("marker");
+        StaticProgram::default().write(&marker)?;
+        let mut alerts = BufReader::new(File::open(agent.alerts_file())?);
+        std::io::copy(&mut alerts, &mut std::io::sink())?;
+        let mut latencies = Vec::new();
+        for _ in 0..ALERTS {
+            sleep(ALERT_PAUSE);
+            let mut program = self.start(&marker)?;
+            let deadline = Instant::now() + LOOP_LIMIT;
+            let mut line = String::new();
+            while alerts.read_line(&mut line)? == 0 || !line.ends_with('\n') {
+                anyhow::ensure!(Instant::now() < deadline, "the alert is missing");
+                sleep(Duration::from_micros(20));
+            }
+            let seen = Timestamp::now();
+            let alert: serde_json::Value = serde_json::from_str(&line)?;
+            anyhow::ensure!(alert["rule"] == "marker", "unexpected alert: {line}");
+            let time = alert["time"].as_str().context("the alert has no time")?.parse()?;
+            latencies.push(seen.duration_since(time).as_millis_f64());
+            program.wait()?;
+        }
+        latencies.sort_by(f64::total_cmp);
+        Ok(latencies)
+    }
+
+    /// Returns the resident memory of the agent in MiB while many idle processes are running.
+    fn with_idle_processes(&self, agent: &Agent) -> anyhow::Result<f64> {
+        let path = self.scratch.join("idle_processes");
+        idle_processes(IDLE_PROCESSES).write(&path)?;
+        let mut program = self.start(&path)?;
+        program.stdout.as_mut().context("the program has no output")?.read_exact(&mut [0])?;
+        let result = EventCounts::settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
+        drop(program.stdin.take());
+        wait_for("the idle processes to exit", LOOP_LIMIT, || program.try_wait().transpose())??;
+        result
+    }
 }
 
-/// Returns the CPU time of one repetition.
-fn run(load: &Load, scope: &Scope) -> anyhow::Result<f64> {
-    let mut program = start(&load.path, scope)?;
-    let before = children_ns()?;
-    program.stdin.take().context("the loop has no input")?.write_all(b"!")?;
-    let status = wait_for("the loop to finish", LOOP_LIMIT, || program.try_wait().transpose())??;
-    anyhow::ensure!(status.success(), "{}: {status}", load.name);
-    Ok((children_ns()? - before) / load.count as f64)
-}
-
-fn start(path: &Path, scope: &Scope) -> anyhow::Result<Child> {
-    let program = scope.command(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let exe = format!("/proc/{}/exe", program.id());
-    wait_for("the program", LOOP_LIMIT, || fs::read_link(&exe).is_ok_and(|exe| exe == path).then_some(()))?;
-    Ok(program)
-}
-
-/// Measures something while many idle processes are running.
-fn with_idle_processes<T>(
-    scope: &Scope,
-    directory: &Path,
-    measure: impl FnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let path = directory.join("idle_processes");
-    idle_processes(IDLE_PROCESSES).write(&path)?;
-    let mut program = start(&path, scope)?;
-    program.stdout.as_mut().context("the program has no output")?.read_exact(&mut [0])?;
-    let result = measure();
-    drop(program.stdin.take());
-    wait_for("the idle processes to exit", LOOP_LIMIT, || program.try_wait().transpose())??;
-    result
+/// Returns the share of one core that a process uses in the next second.
+fn cpu_percent(pid: u32) -> anyhow::Result<f64> {
+    let before = processor_ns(pid)?;
+    sleep(Duration::from_secs(1));
+    Ok((processor_ns(pid)? - before) / 1e7)
 }
 
 /// Returns the CPU time of all exited child processes.
@@ -206,44 +251,24 @@ fn children_ns() -> anyhow::Result<f64> {
     Ok((usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64 * 1e3)
 }
 
-fn median<T>(items: &[T], value: impl Fn(&T) -> f64) -> f64 {
-    let mut values: Vec<f64> = items.iter().map(value).collect();
+/// Formats the median and the range.
+fn summary(mut values: Vec<f64>) -> String {
     values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    let last = values.len() - 1;
+    let median = values[last / 2].midpoint(values[values.len() / 2]);
+    let digits = if median < 10.0 { 2 } else { 0 };
+    format!("{median:.digits$} ({:.digits$}-{:.digits$})", values[0], values[last])
 }
 
-fn print(variants: &[Variant], loads: &[Load], costs: &[Vec<Vec<Cost>>], footprints: &[Vec<Footprint>]) {
-    println!(
-        "{:<20} {:<16} {:>10} {:>7} {:>12} {:>9} {:>9}",
-        "loop", "rules", "ns", "ratio", "agent ns", "events", "filtered"
-    );
-    for (at, load) in loads.iter().enumerate() {
-        let bare = median(&costs[0][at], |cost| cost.loop_ns);
-        for (variant, costs) in variants.iter().zip(costs) {
-            let of = |value: fn(&Cost) -> f64| median(&costs[at], value);
-            println!(
-                "{:<20} {:<16} {:>10.0} {:>6.2}x {:>12.0} {:>9.2} {:>9.2}",
-                load.name,
-                variant.name,
-                of(|cost| cost.loop_ns),
-                of(|cost| cost.loop_ns) / bare,
-                of(|cost| cost.agent_ns),
-                of(|cost| cost.events),
-                of(|cost| cost.filtered),
-            );
+fn print(variants: &[Variant], results: &[Vec<Round>]) {
+    print!("{:<30}", "median (range)");
+    variants.iter().for_each(|variant| print!("{:>24}", variant.name));
+    println!("   Falco 0.44.1, recorded");
+    for (row, (name, _)) in results[0].first().into_iter().flatten().enumerate() {
+        print!("{name:<30}");
+        for rounds in results {
+            print!("{:>24}", summary(rounds.iter().map(|round| round[row].1).collect()));
         }
+        println!("   {}", FALCO.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value));
     }
-    println!("\n{:<16} {:>10} {:>10} {:>11} {:>17}", "rules", "start ms", "idle MiB", "after MiB", "10,000 procs MiB");
-    for (variant, footprints) in variants.iter().zip(footprints).skip(1) {
-        let of = |value: fn(&Footprint) -> f64| median(footprints, value);
-        println!(
-            "{:<16} {:>10.0} {:>10.1} {:>11.1} {:>17.1}",
-            variant.name,
-            of(|it| it.start_ms),
-            of(|it| it.idle_mib),
-            of(|it| it.after_mib),
-            of(|it| it.processes_mib),
-        );
-    }
-    println!("\n{FALCO}");
 }

@@ -66,7 +66,7 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
     let [opens, execs, connections] = if is_full { [2_000_000, 5_000, 50_000] } else { [100_000, 300, 2_000] };
     // Each program exits, which is one more event.
     [
-        Load { name: "opens", count: opens, program: open_loop(opens), rare: 1, bulk: opens },
+        Load { name: "opens", count: opens, program: open_loop(opens, "/dev/null"), rare: 1, bulk: opens },
         // Fork, exec and exit.
         Load {
             name: "execs",

@@ -33,6 +33,7 @@ pub struct AgentSetup {
 #[derive(Debug)]
 pub struct Agent {
     daemon: Daemon,
+    program: PathBuf,
     directory: PathBuf,
     status: SocketAddr,
 }
@@ -51,13 +52,34 @@ impl Agent {
     /// # Errors
     /// Fails if the agent is not ready in time; the message contains its log.
     pub fn start_with(directory: &Path, setup: &AgentSetup, change: impl FnOnce(&mut Value)) -> anyhow::Result<Self> {
+        // `make test-cluster` sets a script that starts the agent with the restrictions of its pod.
+        let program =
+            std::env::var_os("TIERCEL_TEST_AGENT").map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
+        Self::start_program(&program, directory, setup, change)
+    }
+
+    /// Like [`Self::start_with`], with a certain build of the agent.
+    ///
+    /// # Errors
+    /// Fails if the agent is not ready in time; the message contains its log.
+    pub fn start_program(
+        program: &Path,
+        directory: &Path,
+        setup: &AgentSetup,
+        change: impl FnOnce(&mut Value),
+    ) -> anyhow::Result<Self> {
         let status = free_address()?;
         std::fs::create_dir_all(directory).context("failed to create the directory of the agent")?;
         let mut config = config(directory, status, setup);
         change(&mut config);
         let config = serde_json::to_string_pretty(&config).context("failed to write the configuration")?;
         std::fs::write(directory.join("agent.yaml"), config).context("failed to write agent.yaml")?;
-        let mut agent = Self { daemon: launch(directory)?, directory: directory.to_path_buf(), status };
+        let mut agent = Self {
+            daemon: launch(program, directory)?,
+            program: program.to_owned(),
+            directory: directory.to_path_buf(),
+            status,
+        };
         agent.wait_ready()?;
         Ok(agent)
     }
@@ -90,7 +112,7 @@ impl Agent {
     /// # Errors
     /// Fails if the agent is not ready in time.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        self.daemon = launch(&self.directory)?;
+        self.daemon = launch(&self.program, &self.directory)?;
         self.wait_ready()
     }
 
@@ -144,13 +166,10 @@ impl Agent {
     }
 }
 
-fn launch(directory: &Path) -> anyhow::Result<Daemon> {
+fn launch(program: &Path, directory: &Path) -> anyhow::Result<Daemon> {
     let config = directory.join("agent.yaml");
     let config = config.to_str().context("path of the scratch directory is not UTF-8")?;
-    // `make test-cluster` sets a script that starts the agent with the restrictions of its pod.
-    let program =
-        std::env::var_os("TIERCEL_TEST_AGENT").map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
-    Daemon::start("agent", &program, &["run", "--config", config], directory)
+    Daemon::start("agent", program, &["run", "--config", config], directory)
 }
 
 fn config(directory: &Path, status: SocketAddr, setup: &AgentSetup) -> Value {

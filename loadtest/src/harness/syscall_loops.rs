@@ -11,9 +11,9 @@ use super::static_program::StaticProgram;
 const CURRENT_DIRECTORY: u64 = u64::MAX - 99;
 
 /// Opens and closes a file.
-pub fn open_loop(count: u64) -> StaticProgram {
+pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     let mut program = StaticProgram::default();
-    let path = program.text("/dev/null");
+    let path = program.text(path);
     program.wait_for_start();
     program.repeat(count, |program| {
         program.call(libc::SYS_openat, &[CURRENT_DIRECTORY, path, 0, 0]);
