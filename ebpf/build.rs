@@ -1,4 +1,4 @@
-//! Compiles the BPF programs.
+//! Compiles the BPF programs, each with and without `DIRECT_READS` (see `kernel.h`).
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,11 @@ fn main() -> anyhow::Result<()> {
     require_headers()?;
     let clang = find_clang()?;
     for name in OBJECTS {
-        let object = directory.join(name).with_extension("bpf.o");
-        compile(&clang, &format!("src/bpf/{name}.bpf.c"), &object)?;
-        strip(&object);
+        for (extension, define) in [("bpf.o", "-UDIRECT_READS"), ("direct.bpf.o", "-DDIRECT_READS")] {
+            let object = directory.join(name).with_extension(extension);
+            compile(&clang, &format!("src/bpf/{name}.bpf.c"), define, &object)?;
+            strip(&object);
+        }
     }
     Ok(())
 }
@@ -54,7 +56,7 @@ fn supports_bpf(clang: &str) -> bool {
     })
 }
 
-fn compile(clang: &str, source: &str, object: &Path) -> anyhow::Result<()> {
+fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::Result<()> {
     let arch = env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
     let (define, multiarch) = match arch.as_str() {
         "x86_64" => ("-D__TARGET_ARCH_x86", "/usr/include/x86_64-linux-gnu"),
@@ -65,7 +67,7 @@ fn compile(clang: &str, source: &str, object: &Path) -> anyhow::Result<()> {
     };
     let output = Command::new(clang)
         .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g", "-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter"])
-        .args([define, "-I", multiarch, "-c", source, "-o"])
+        .args(["-fno-strict-aliasing", variant, define, "-I", multiarch, "-c", source, "-o"])
         .arg(object)
         .output()
         .with_context(|| format!("failed to run {clang}; {PACKAGES}"))?;

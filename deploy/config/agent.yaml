@@ -18,7 +18,7 @@ rules:
 
 capture:
   source: kernel                    # recording: replay the capture file in `recording`
-  ring_buffer_size: 8MiB            # for file events; the buffers of rarer events are half as large; at least 128KiB
+  # ring_buffer_size: 8MiB          # for file events, 4MiB with up to 4 CPUs; the buffers of rarer events are half as large
   cgroup_rate_limit: 10000          # file events per second and cgroup while the ring buffer is nearly full; 0: no limit
   kernel_filtering: true            # filter events in the kernel if no rule can match them
   # reaction to dropped events, as syscall_event_drops in Falco; actions: ignore, or any of log, alert, exit

@@ -509,9 +509,9 @@ structures! {
     }
 
     /// The alternatives that are possible for paths with a certain trigram.
-    PathTrigrams = "path_trigrams", 16384 bytes {
-        /// By hash of the trigram.
-        alternatives: [u32; 4096],
+    PathTrigrams = "path_trigrams", 32768 bytes {
+        /// By hash of the trigram. The lower half is for the first trigram of a text, the upper half for the second.
+        alternatives: [u64; 4096],
     }
 
     /// Drops and rate limit of a cgroup.

@@ -10,21 +10,50 @@ pub mod self_protection;
 #[repr(C, align(32))]
 struct Aligned<Bytes: ?Sized>(Bytes);
 
-static SENSOR: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(env!("OUT_DIR"), "/sensor.bpf.o")));
-static PROCESS_ITER: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(env!("OUT_DIR"), "/process_iter.bpf.o")));
-static SELF_PROTECTION: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(env!("OUT_DIR"), "/self_protection.bpf.o")));
-
-/// Returns the programs that capture events, as an ELF object with BTF.
-pub fn sensor_object() -> &'static [u8] {
-    &SENSOR.0
+/// A set of programs, as ELF objects with BTF.
+#[derive(Debug, Clone, Copy)]
+pub struct Object {
+    portable: &'static [u8],
+    direct: &'static [u8],
 }
 
-/// Returns the iterator over all running processes, as an ELF object with BTF.
-pub fn process_iter_object() -> &'static [u8] {
-    &PROCESS_ITER.0
+macro_rules! object {
+    ($name:literal) => {{
+        const PORTABLE: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".bpf.o")));
+        Object { portable: &PORTABLE.0, direct: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".direct.bpf.o")) }
+    }};
 }
 
-/// Returns the programs that detect access to the agent, as an ELF object with BTF.
-pub fn self_protection_object() -> &'static [u8] {
-    &SELF_PROTECTION.0
+/// The programs that capture events.
+pub static SENSOR: Object = object!("sensor");
+/// The iterator over all running processes.
+pub static PROCESS_ITER: Object = object!("process_iter");
+/// The programs that detect access to the agent.
+pub static SELF_PROTECTION: Object = object!("self_protection");
+
+/// Operation code of a call of a helper, and of a kernel function (`BPF_PSEUDO_KFUNC_CALL`). The upper half of the
+/// instruction names the function.
+const CALL_HELPER: u64 = 0x85;
+const CALL_KERNEL_FUNCTION: u64 = 0x2085;
+/// The number by which `kernel.h` calls `bpf_rdonly_cast`.
+const PLACEHOLDER: u64 = 0x7ca5_7ca5;
+
+impl Object {
+    /// Returns the variant for all supported kernels. It reads kernel memory by helper calls.
+    pub fn portable(&self) -> &'static [u8] {
+        self.portable
+    }
+
+    /// Returns the faster variant that reads kernel memory by plain loads, given the BTF ID of the kernel function
+    /// `bpf_rdonly_cast` (Linux 6.2).
+    pub fn with_direct_reads(&self, rdonly_cast: u32) -> Vec<u8> {
+        let mut object = self.direct.to_vec();
+        // Sections with instructions are aligned in the file.
+        for instruction in object.as_chunks_mut().0 {
+            if u64::from_le_bytes(*instruction) == PLACEHOLDER << 32 | CALL_HELPER {
+                *instruction = (u64::from(rdonly_cast) << 32 | CALL_KERNEL_FUNCTION).to_le_bytes();
+            }
+        }
+        object
+    }
 }

@@ -21,8 +21,8 @@ struct Structure {
 
 #[test]
 fn records_have_the_layout_of_their_c_structures() {
-    check_layouts(tiercel_ebpf::sensor_object(), LAYOUTS);
-    check_layouts(tiercel_ebpf::self_protection_object(), self_protection::LAYOUTS);
+    check_layouts(tiercel_ebpf::SENSOR.portable(), LAYOUTS);
+    check_layouts(tiercel_ebpf::SELF_PROTECTION.portable(), self_protection::LAYOUTS);
 }
 
 #[track_caller]
@@ -41,7 +41,7 @@ fn check_layouts(object: &[u8], layouts: &[Layout]) {
 
 #[test]
 fn license_allows_gpl_only_helpers() {
-    for object in [tiercel_ebpf::sensor_object(), tiercel_ebpf::self_protection_object()] {
+    for object in [tiercel_ebpf::SENSOR.portable(), tiercel_ebpf::SELF_PROTECTION.portable()] {
         assert_eq!(section(object, "license"), b"Dual BSD/GPL\0");
     }
 }

@@ -12,7 +12,7 @@ use tokio::runtime;
 use tracing::{error, info};
 
 use crate::capture::actor::{CaptureActor, StopCapture};
-use crate::capture::{self, KernelOptions, SharedCapabilities};
+use crate::capture::{self, KernelOptions, SelfProtectionLevel, SharedCapabilities};
 use crate::clock::now;
 use crate::config::{CaptureSource, Config, DEFAULT_PATH, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor, Finish, InternalAlert, RuleSubscribers};
@@ -100,6 +100,7 @@ async fn run_stages(
     let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
     let rules_state = RulesState::default();
     let input = open_input(&config, &rules.rules)?;
+    capture::unmap_ring_copies();
     let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
     let fallback = start_fallback(config.uplink.as_ref())?;
     let uplink = config.uplink.as_ref().map(|uplink| start_uplink(uplink, fallback)).transpose()?;
@@ -151,19 +152,10 @@ async fn run_stages(
     let subscribers = RuleSubscribers { capture: capture.clone().recipient(), capabilities };
     detect.send(subscribers).await.context("detection has stopped")?;
 
-    let self_protection = match config.capture.source {
-        CaptureSource::Kernel { .. } => {
-            let options = MonitorOptions {
-                syscalls: config.self_protection.syscalls,
-                slot: input.self_protection_slot,
-                files,
-                rule_writers,
-                state_directory,
-            };
-            start_self_protection(options, &input.context, &detect, &capture)
-        }
-        CaptureSource::Recording(_) => None,
-    };
+    let self_protection = input.self_protection.and_then(|programs| {
+        let options = MonitorOptions { programs, files, rule_writers, state_directory };
+        start_self_protection(options, &input.context, &detect, &capture)
+    });
     let audit = kubernetes_audit::start(&config.kubernetes_audit, &detect.clone().recipient())?;
     let reloader = Reloader {
         file: file.map(Path::to_owned),
@@ -188,6 +180,7 @@ async fn run_stages(
     };
     let server = status::serve(config.webserver_listen, status);
     capture::release_free();
+    capture::release_startup_code();
     status::publish_identity(&config.node_name, input.engine_name, input.boot_ns);
     info!(node = config.node_name, source = input.engine_name, took = ?started.elapsed(), "agent is ready");
 
@@ -218,7 +211,11 @@ fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
                 kernel_filtering: config.capture.kernel_filtering,
                 cgroup_rate_limit: config.capture.cgroup_rate_limit,
                 scope: config.capture.scope.clone(),
-                self_protection: config.self_protection.syscalls,
+                self_protection: Some(if config.self_protection.syscalls {
+                    SelfProtectionLevel::Syscalls
+                } else {
+                    SelfProtectionLevel::Signals
+                }),
                 ..kernel_options(rules)
             };
             Input::live(&options, &config.containers, &config.node_name)

@@ -8,9 +8,8 @@ use jiff::tz::TimeZone;
 use tiercel_detection::{OutputContext, RuleSet, TimeFormat};
 use tracing::{error, info, warn};
 
-use crate::capture::{
-    CapabilityMatrix, HookState, KernelOptions, KernelSource, RequiredSyscalls, SelfProtectionSlot, Source,
-};
+use crate::capture::self_protection::{SelfProtectionError, SelfProtectionPrograms};
+use crate::capture::{CapabilityMatrix, HookState, KernelOptions, KernelSource, RequiredSyscalls, Source};
 use crate::enrich::name_service::NameService;
 use crate::enrich::{self, ContainerOptions, Enricher, LinuxHost, Lookups, OnDemandState};
 use crate::recording::Recording;
@@ -27,8 +26,8 @@ pub struct Input {
     pub engine_name: &'static str,
     /// When the machine was booted, in nanoseconds since the epoch.
     pub boot_ns: u64,
-    /// Where the BPF program of self-protection runs after that of the capture.
-    pub(crate) self_protection_slot: Option<SelfProtectionSlot>,
+    /// The BPF programs of self-protection, if they were requested.
+    pub(crate) self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
 }
 
 impl std::fmt::Debug for Input {
@@ -47,6 +46,7 @@ impl Input {
         let unfiltered = KernelOptions { syscalls: options.syscalls.clone().unfiltered(), ..options.clone() };
         // The hooks are attached before /proc is read, so that no new process is missed.
         let mut source = KernelSource::open(&unfiltered)?;
+        info!(direct_reads = source.has_direct_reads(), "loaded BPF programs");
         log_hooks(source.capabilities());
         let runtimes = Lookups::start(containers.clone()).context("failed to start container metadata lookups")?;
         let host =
@@ -64,7 +64,7 @@ impl Input {
         // A process whose parent exited while /proc was read may be missing in both the snapshot and the events.
         enricher.start_resync();
         source.add_container_processes(&enricher.container_processes_in_host_namespaces())?;
-        let self_protection_slot = source.take_self_protection_slot();
+        let self_protection = source.take_self_protection();
         source.set_syscalls(&options.syscalls)?;
         Ok(Self {
             source: Box::new(source),
@@ -76,7 +76,7 @@ impl Input {
             },
             engine_name: "tiercel_ebpf",
             boot_ns: snapshot.boot_offset_ns,
-            self_protection_slot,
+            self_protection,
         })
     }
 
@@ -97,7 +97,7 @@ impl Input {
             },
             engine_name: "recording",
             boot_ns: snapshot.boot_offset_ns,
-            self_protection_slot: None,
+            self_protection: None,
         })
     }
 }

@@ -8,7 +8,11 @@
  * Since 5.11 the kernel provides the current task with its type, so that members are plain loads instead of helper
  * calls.
  */
+#ifdef DIRECT_READS
+#define TASK_IS_TYPED true
+#else
 #define TASK_IS_TYPED bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_get_current_task_btf)
+#endif
 
 static __always_inline struct task_struct *current_task(void)
 {
@@ -17,6 +21,8 @@ static __always_inline struct task_struct *current_task(void)
 
 static __always_inline u32 current_pid(void)
 {
+	if (TASK_IS_TYPED)
+		return bpf_get_current_task_btf()->tgid;
 	return bpf_get_current_pid_tgid() >> 32;
 }
 
@@ -40,6 +46,6 @@ static __always_inline struct file *file_of_fd(s32 fd)
 	}
 	if ((u32)fd >= files_max)
 		return NULL;
-	bpf_probe_read_kernel(&file, sizeof(file), &files[fd]);
+	read_kernel(&file, sizeof(file), &files[fd]);
 	return file;
 }

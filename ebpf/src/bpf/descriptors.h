@@ -39,7 +39,7 @@ __noinline u32 count_descriptors(void)
 	for (u32 i = 0; i < DESCRIPTOR_WORDS_MAX && i < words; i++) {
 		u64 word = 0;
 
-		bpf_probe_read_kernel(&word, sizeof(word), &open[i]);
+		read_kernel(&word, sizeof(word), &open[i]);
 		count += __builtin_popcountll(word);
 	}
 	return count;

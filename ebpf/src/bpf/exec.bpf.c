@@ -24,7 +24,7 @@ static __always_inline bool in_group(const struct cred *cred, u32 gid)
 
 		if (i >= count)
 			break;
-		bpf_probe_read_kernel(&member, sizeof(member), &groups->gid[0] + i);
+		read_kernel(&member, sizeof(member), &groups->gid[0] + i);
 		if (member.val == gid)
 			return true;
 	}
@@ -39,7 +39,7 @@ __noinline int may_write(u64 cred_address, u64 inode_address)
 	u16 mode = BPF_CORE_READ(inode, i_mode);
 	u64 effective = 0;
 
-	bpf_probe_read_kernel(&effective, sizeof(effective), &cred->cap_effective);
+	read_kernel(&effective, sizeof(effective), &cred->cap_effective);
 	if (effective & (1ULL << CAP_DAC_OVERRIDE))
 		return 1;
 	if (BPF_CORE_READ(cred, fsuid.val) == BPF_CORE_READ(inode, i_uid.val))

@@ -57,15 +57,14 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 {
 	struct scratch *scratch = scratch_of_cpu();
 	struct super_block *super;
-	struct path place = {};
 	struct head *head;
 	unsigned long magic;
 
 	if (!scratch || !inode)
 		return;
 	head = &scratch->head;
-	bpf_probe_read_kernel(head, sizeof(*head), inode);
-	bpf_probe_read_kernel(&place, sizeof(place), path);
+	READ_HEAD(head, inode);
+	scratch->mount = BPF_CORE_READ(path, mnt);
 	super = HEAD_MEMBER(head, inode, struct inode, i_sb);
 	magic = BPF_CORE_READ(super, s_magic);
 	out->device = user_device(BPF_CORE_READ(super, s_dev));
@@ -73,12 +72,11 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
 	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
-	out->path = span_of(append_path((u64)place.dentry, (u64)place.mnt));
+	out->path = span_of(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
 	if (magic == OVERLAYFS_MAGIC)
 		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
 	out->flags = FILE_PRESENT | scratch->path_flags;
 	scratch->super = super;
-	scratch->mount = place.mnt;
 }
 
 static __always_inline void fill_open_file(struct file_object *out, struct file *file)

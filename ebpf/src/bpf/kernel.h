@@ -49,6 +49,7 @@ struct hlist_head {
 };
 
 struct qstr {
+	u32 len;
 	const unsigned char *name;
 };
 
@@ -571,6 +572,40 @@ struct io_async_msghdr {
 };
 
 #pragma clang attribute pop
+
+#ifdef DIRECT_READS
+/*
+ * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which returns 0 if the address
+ * is invalid. That is about ten times as fast as a helper call. The verifier removes the call itself.
+ *
+ * aya cannot link kernel functions, so lib.rs replaces the calls of this number.
+ */
+static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
+
+/* Any structure that starts with a 64-bit number will do: the result is then a number, as with the helper. */
+#define LOAD(type, address) (*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))
+
+/* Copies kernel memory of a constant size. */
+static __always_inline void read_kernel(void *target, u32 size, const void *address)
+{
+	if (size == sizeof(u64))
+		*(u64 *)target = LOAD(u64, address);
+	else if (size == sizeof(u32))
+		*(u32 *)target = LOAD(u32, address);
+	else if (size == sizeof(u16))
+		*(u16 *)target = LOAD(u16, address);
+	else if (size == sizeof(u8))
+		*(u8 *)target = LOAD(u8, address);
+	else
+		bpf_probe_read_kernel(target, size, address);
+}
+
+/* BPF_CORE_READ uses this macro for each step. */
+#undef bpf_core_read
+#define bpf_core_read(target, size, member) read_kernel(target, size, (const void *)__builtin_preserve_access_index(member))
+#else
+#define read_kernel bpf_probe_read_kernel
+#endif
 
 /* Order of `enum pid_type`, unchanged since 4.19. */
 #define PIDTYPE_PGID 2

@@ -55,18 +55,22 @@ __noinline int record_open(void)
 	/* First, so that other threads have little time to replace the descriptor. */
 	file = file_made(scratch);
 	record = START_RECORD(open_record, scratch);
-	fill_call_header(&record->header, scratch, RECORD_OPEN);
+	if (is_ring_request(scratch))
+		fill_call_header(&record->header, scratch, RECORD_OPEN);
 	fill_first_path(&record->path, scratch);
-	fill_open_flags(record, scratch);
 	if (file) {
 		fill_open_file(&record->file, file);
-		record->created = !!(BPF_CORE_READ(file, f_mode) & FMODE_CREATED);
 		if (may_have_origin(scratch, &record->file))
 			record->origin = span_of(append_origin((u64)file));
 		record->uncertain = shares_descriptors() && !has_one_reference(file);
 	}
 	if (is_filtered_by_path(scratch, record))
 		return 0;
+	/* Only now, because most opens are filtered, and reading the clock is expensive. */
+	if (!is_ring_request(scratch))
+		fill_call_header(&record->header, scratch, RECORD_OPEN);
+	fill_open_flags(record, scratch);
+	record->created = !!(BPF_CORE_READ(file, f_mode) & FMODE_CREATED);
 	/* Below the level at which the rate limit of the cgroup starts, because other CPUs write meanwhile. */
 	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))
 		return emit(sizeof(*record), reserved_class((u64)file));

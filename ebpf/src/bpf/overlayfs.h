@@ -36,7 +36,8 @@ static __always_inline void read_layers(struct layers *out, struct inode *inode)
 			    bpf_core_field_offset(struct ovl_inode, vfs_inode);
 	else /* Since 4.13 the member follows the inode. */
 		upper_at += bpf_core_type_size(struct inode);
-	bpf_probe_read_kernel(out, sizeof(*out), (void *)upper_at);
+	for (u32 at = 0; at < sizeof(*out); at += sizeof(void *))
+		read_kernel((void *)out + at, sizeof(void *), (void *)upper_at + at);
 }
 
 /* Returns the inode with the data in the lower layers, or null if there is none. */
@@ -46,11 +47,12 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 	struct dentry *dentry = layers->lower[1];
 	u64 first = 0;
 
-	if (!stack || bpf_probe_read_kernel(&first, sizeof(first), stack) || !first)
+	read_kernel(&first, sizeof(first), stack);
+	if (!first)
 		return NULL;
 	/* A stack starts with a small number, a layer with a kernel address, an inode with its mode. */
 	if (first <= LAYERS_MAX)
-		bpf_probe_read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
+		read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
 	else if (first >> 56 != 0xff)
 		return layers->lower[0];
 	return BPF_CORE_READ(dentry, d_inode);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters opens by the names of the file. Each text that rules search for in a path is represented by three of its
- * bytes (a trigram). A path can only match the alternatives whose trigrams it contains. Trigrams never include a slash,
- * so paths written from the leaf to the root, with zeros instead of slashes, contain the same ones.
+ * Filters opens by the names of the file. Each text that rules search for in a path is represented by two sequences of
+ * three of its bytes (trigrams). A path can only match the alternatives of which it contains both.
+ *
+ * A trigram never spans two components. So paths written from the leaf to the root contain the same ones, and a path
+ * gains none when user space makes it absolute and normalises it.
  */
 #pragma once
 
@@ -11,18 +13,12 @@
 /* A power of two that matches the width of the hash. */
 #define TRIGRAMS_MAX 4096
 #define TRIGRAM_HASH_SHIFT 20
-/* Opens with longer paths are not filtered. */
-#define SCANNED_BYTES_MAX 256
-/*
- * The path needs normalisation: it contains `//` or `/.`, or ends with a slash. Filters have fewer alternatives than
- * bits, so the bit is free.
- */
-#define PATH_IS_UNCLEAN (1U << 31)
-/* The characters `/.`; `//` differs in the lowest bit. */
-#define DOTTED 0x2f2e
+/* Opens whose paths together are longer are not filtered. */
+#define SCANNED_BYTES_MAX 512
 
 struct path_trigrams {
-	u32 alternatives[TRIGRAMS_MAX];
+	/* The lower half is for the first trigram of a text, the upper half for the second. */
+	u64 alternatives[TRIGRAMS_MAX];
 };
 
 struct {
@@ -43,27 +39,38 @@ struct {
 	__type(value, u8);
 } named_files SEC(".maps");
 
-/* Returns the alternatives that a path in the tail can match, or all if this is unknown. */
-__noinline int alternatives_of_path(u32 trigrams, u32 path)
+/* Looks up the trigram in the lower three bytes of a word. */
+static __always_inline u64 alternatives_of_trigram(const struct path_trigrams *table, u32 word)
+{
+	return table->alternatives[word * (2654435761U << 8) >> TRIGRAM_HASH_SHIFT];
+}
+
+/* Returns the alternatives that the paths in the tail can match, or all if this is unknown. */
+__noinline int alternatives_of_tail(u32 trigrams)
 {
 	struct scratch *scratch = scratch_of_cpu();
-	u32 place = trigrams - 1, length = path >> 16, found = 0, last = 0;
+	u32 place = trigrams - 1;
 	struct path_trigrams *table = bpf_map_lookup_elem(&path_trigrams, &place);
-	u64 start = path & 0xffff;
+	u64 found, length;
+	u8 *tail;
 
-	if (!scratch || !table || !length || length > SCANNED_BYTES_MAX || start > TAIL_START_MAX)
+	if (!scratch || !table)
 		return -1;
-	KEEP_BOUND(start);
+	tail = &scratch->bytes[FIXED_BYTES_MAX];
+	length = scratch->tail_bytes;
+	if (length > SCANNED_BYTES_MAX)
+		return -1;
+	KEEP_BOUND(length);
+	/* The tail is scanned as if zeros preceded and followed it. */
+	*(u64 *)&tail[length] = 0;
+	found = alternatives_of_trigram(table, *(u32 *)tail << 8);
 	/* No branch except the end of the loop: the verifier would follow every combination. */
-	for (u32 i = 0; i < SCANNED_BYTES_MAX; i++) {
-		if (i >= length)
-			break;
-		last = (last << 8 | scratch->bytes[FIXED_BYTES_MAX + start + i]) & 0xffffff;
-		found |= table->alternatives[last * 2654435761U >> TRIGRAM_HASH_SHIFT];
-		/* Negative only for the two pairs `/.` and `//`. */
-		found |= (((last & 0xffff) ^ DOTTED) - 2) & PATH_IS_UNCLEAN;
+	for (u64 at = 0; at < length; at += 4) {
+#pragma unroll
+		for (int i = 0; i < 4; i++)
+			found |= alternatives_of_trigram(table, *(u32 *)&tail[at + i]);
 	}
-	return (last & 0xff) == '/' ? found | PATH_IS_UNCLEAN : found;
+	return found & found >> 32;
 }
 
 static __always_inline bool is_named(struct scratch *scratch, const struct file_object *file)
@@ -74,40 +81,34 @@ static __always_inline bool is_named(struct scratch *scratch, const struct file_
 	       (file->layer.length && bpf_map_lookup_elem(&named_files, &scratch->in_layer));
 }
 
-/*
- * Returns whether user space may know the file by further names, besides the given path and the path from the kernel.
- */
-static __always_inline bool may_have_other_names(struct scratch *scratch, const struct file_object *file)
+/* Returns whether the tail contains every name by which user space may know the file, each followed by a zero. */
+static __always_inline bool has_all_names(struct scratch *scratch, const struct open_record *record)
 {
-	if (file->flags & FILE_ROOTLESS)
-		return true;
-	return ((file->mode & S_IFMT) == S_IFREG && file->links > 1) || is_named(scratch, file);
+	const struct file_object *file = &record->file;
+
+	if ((record->path.given.length | record->path.directory.length | file->path.length) & SPAN_CUT)
+		return false;
+	if (!(file->flags & FILE_PRESENT))
+		return scratch->call.result < 0;
+	/* The layer precedes the origin, and does not end with a zero. */
+	if (record->uncertain || file->flags & FILE_ROOTLESS || (file->layer.length && record->origin.length))
+		return false;
+	return (file->mode & S_IFMT) != S_IFREG || (file->links <= 1 && !is_named(scratch, file));
 }
 
 /* Returns whether no rule can match the names of the opened file, and counts the event as filtered. */
 static __always_inline bool is_filtered_by_path(struct scratch *scratch, const struct open_record *record)
 {
-	u32 left = scratch->call.alternatives, given;
+	u32 left = scratch->call.alternatives;
 	struct value_filter *filter;
 
 	if (!scratch->call.plan.values)
 		return false;
 	filter = filter_of(scratch);
-	if (!filter || !filter->trigrams || left & filter->without_path || record->path.flags & GIVEN_RELATIVE)
+	if (!filter || !filter->trigrams || left & filter->without_path)
 		return false;
-	given = alternatives_of_path(filter->trigrams, span_number(record->path.given));
-	if (given & (left | PATH_IS_UNCLEAN))
+	if (left & alternatives_of_tail(filter->trigrams) || !has_all_names(scratch, record))
 		return false;
-	if (record->file.flags & FILE_PRESENT) {
-		if (record->uncertain || may_have_other_names(scratch, &record->file))
-			return false;
-		if (record->origin.length && left & alternatives_of_path(filter->trigrams, span_number(record->origin)))
-			return false;
-		if (left & alternatives_of_path(filter->trigrams, span_number(record->file.path)))
-			return false;
-	} else if (scratch->call.result >= 0) {
-		return false;
-	}
 	count_filtered(FILTERED_PATH);
 	return true;
 }

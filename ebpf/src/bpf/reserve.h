@@ -10,6 +10,8 @@
 /* One program may use the reserve for 64 opens of one file at once, and then for 20 in a second. */
 #define RESERVE_INTERVAL_NS 50000000ULL
 #define RESERVE_BURST_NS (64 * RESERVE_INTERVAL_NS)
+/* Longer paths are not looked up among those in rules. */
+#define NAMED_BYTES_MAX 256
 
 /* Opens that repeat each other. */
 struct repeated_open {
@@ -35,10 +37,10 @@ __noinline int is_named_path(u32 path)
 	u64 start = path & 0xffff, hash = 0;
 	u32 length = path >> 16;
 
-	if (!scratch || !length || length > SCANNED_BYTES_MAX || start > TAIL_START_MAX)
+	if (!scratch || !length || length > NAMED_BYTES_MAX || start > TAIL_START_MAX)
 		return 0;
 	KEEP_BOUND(start);
-	for (u32 i = 0; i < SCANNED_BYTES_MAX; i++) {
+	for (u32 i = 0; i < NAMED_BYTES_MAX; i++) {
 		if (i >= length)
 			break;
 		hash = (hash ^ scratch->bytes[FIXED_BYTES_MAX + start + i]) * 0x100000001b3;

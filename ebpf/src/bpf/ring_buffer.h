@@ -6,6 +6,13 @@
 #include "rate.h"
 #include "text.h"
 
+static __always_inline bool is_in_scope_cgroup(void)
+{
+	if (TASK_IS_TYPED && bpf_get_current_task_btf()->cgroups->dfl_cgrp->kn->id == config_scope_cgroup)
+		return true;
+	return bpf_get_current_ancestor_cgroup_id(config_scope_level) == config_scope_cgroup;
+}
+
 /*
  * Returns whether events of the current task are captured. Events of the agent itself are not: each would cause the
  * next one.
@@ -16,7 +23,7 @@ static __always_inline bool in_scope(void)
 
 	if (pid == config_own_pid)
 		return false;
-	if (config_scope_cgroup && bpf_get_current_ancestor_cgroup_id(config_scope_level) != config_scope_cgroup)
+	if (config_scope_cgroup && !is_in_scope_cgroup())
 		return false;
 	if (config_scope_tree && !bpf_map_lookup_elem(&scope_tree, &pid))
 		return false;
@@ -56,9 +63,15 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 	fill_actor(header);
 }
 
+/* A wake-up costs the process several microseconds. 16 are allowed at once, and then 250 in a second. */
+#define WAKE_INTERVAL_NS 4000000ULL
+#define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
+
+u64 wake_used_until_ns = 0;
+
 /*
- * Wakes the reader only if this record takes the pending bytes across the threshold. If two CPUs cross it at the same
- * time, both may miss it; the reader also polls on a timer.
+ * Wakes the reader for the first record in an empty ring, and for the one that takes the pending bytes across the
+ * threshold. If two CPUs write at the same time, both may miss that; the reader also polls on a timer.
  */
 static __always_inline u64 wake_flags(void *ring, u32 size)
 {
@@ -67,6 +80,8 @@ static __always_inline u64 wake_flags(void *ring, u32 size)
 	if (!config_wake_bytes)
 		return BPF_RB_NO_WAKEUP;
 	pending = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
+	if (!pending && !exceeds_rate(&wake_used_until_ns, WAKE_INTERVAL_NS, WAKE_BURST_NS))
+		return BPF_RB_FORCE_WAKEUP;
 	if (pending < config_wake_bytes && pending + size >= config_wake_bytes)
 		return BPF_RB_FORCE_WAKEUP;
 	return BPF_RB_NO_WAKEUP;

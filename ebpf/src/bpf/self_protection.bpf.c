@@ -9,7 +9,7 @@
 #include "rate.h"
 #include "registers.h"
 
-const volatile u32 config_agent_pid = 0;
+const volatile u32 config_own_pid = 0;
 
 #define RING_BYTES (256 * 1024)
 /* Of the similar events of one process, 32 are reported at once, and then one in a second. */
@@ -215,7 +215,7 @@ int BPF_PROG(on_signal, int signal, u64 info, struct task_struct *target)
 	struct tamper_event *event, *last;
 	u32 zero = 0, pid = target->tgid;
 
-	if (pid != config_agent_pid || is_harmless(signal) || current_pid() == config_agent_pid)
+	if (pid != config_own_pid || is_harmless(signal) || current_pid() == config_own_pid)
 		return 0;
 	event = start_event(TAMPER_SIGNAL, signal, 0);
 	if (!event)
@@ -412,7 +412,7 @@ static __always_inline int check_trace(const u64 *arguments, s64 result)
 
 	if (arguments[0] != PTRACE_ATTACH && arguments[0] != PTRACE_SEIZE)
 		return 0;
-	if (result ? !is_own(OWN_THREAD, arguments[1]) : newest_tracee() != config_agent_pid)
+	if (result ? !is_own(OWN_THREAD, arguments[1]) : newest_tracee() != config_own_pid)
 		return 0;
 	event = start_event(TAMPER_TRACE, arguments[0], result);
 	if (event)
@@ -534,7 +534,7 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	call = compat ? compat_call(number) : native_call(number);
 	if (call == CALL_OTHER || (call == CALL_OPEN && result < 0))
 		return 0;
-	if (current_pid() == config_agent_pid)
+	if (current_pid() == config_own_pid)
 		return call == CALL_OPEN ? store_memory_operations(result) : 0;
 	if (call == CALL_OPEN)
 		return check_open(result, !compat && opens_read_only(regs));

@@ -81,7 +81,7 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	struct call_row *row = bpf_map_lookup_elem(&calls, &number);
 	struct scratch *scratch;
 
-	if (!row || (!row->plan.handler && row->compat == COMPAT_NONE))
+	if (!row || (!row->plan.handler && (row->compat == COMPAT_NONE || !is_compat())))
 		return 0;
 	scratch = scratch_of_cpu();
 	if (!scratch || !in_scope())

@@ -4,23 +4,22 @@
 
 #include "file_object.h"
 
+static __always_inline struct upid *upid_at_level(struct pid *pid, u32 level)
+{
+	return (void *)((u64)&pid->numbers[0] + level * sizeof(struct upid));
+}
+
 /* Returns the PID in the namespace at this level, or 0 if it is not visible there. */
 static __always_inline u32 pid_at_level(struct pid *pid, u32 level)
 {
-	struct upid upid = {};
-
 	if (!pid || level > BPF_CORE_READ(pid, level))
 		return 0;
-	bpf_probe_read_kernel(&upid, sizeof(upid), (void *)((u64)&pid->numbers[0] + level * sizeof(upid)));
-	return upid.nr;
+	return BPF_CORE_READ(upid_at_level(pid, level), nr);
 }
 
 static __always_inline struct pid_namespace *pid_namespace_of(struct pid *pid, u32 level)
 {
-	struct upid upid = {};
-
-	bpf_probe_read_kernel(&upid, sizeof(upid), (void *)((u64)&pid->numbers[0] + level * sizeof(upid)));
-	return upid.ns;
+	return BPF_CORE_READ(upid_at_level(pid, level), ns);
 }
 
 static __always_inline void fill_pids(struct task_identity *out, struct task_struct *task)
@@ -45,9 +44,9 @@ static __always_inline void fill_credentials(struct task_identity *out, const st
 {
 	out->uid = BPF_CORE_READ(cred, euid.val);
 	out->gid = BPF_CORE_READ(cred, egid.val);
-	bpf_probe_read_kernel(&out->cap_permitted, 8, &cred->cap_permitted);
-	bpf_probe_read_kernel(&out->cap_effective, 8, &cred->cap_effective);
-	bpf_probe_read_kernel(&out->cap_inheritable, 8, &cred->cap_inheritable);
+	read_kernel(&out->cap_permitted, 8, &cred->cap_permitted);
+	read_kernel(&out->cap_effective, 8, &cred->cap_effective);
+	read_kernel(&out->cap_inheritable, 8, &cred->cap_inheritable);
 	out->user_namespace = BPF_CORE_READ(cred, user_ns, ns.inum);
 }
 

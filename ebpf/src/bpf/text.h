@@ -13,6 +13,8 @@
 #define PATH_STEPS_MAX 64
 /* NAME_MAX and the terminating zero. */
 #define NAME_BYTES_MAX 256
+/* Every dentry has at least this much space for its name. */
+#define SHORT_NAME_BYTES 32
 #define CGROUP_STEPS_MAX 24
 #define SUBSYSTEMS_MAX 16
 
@@ -38,6 +40,11 @@ static __always_inline u32 span_number(struct span span)
 	return span.offset | (u32)span.length << 16;
 }
 
+#ifdef DIRECT_READS
+#define READ_HEAD(head, object) (void)(head)
+#define HEAD_MEMBER(head, object, type, member) BPF_CORE_READ(object, member)
+#else
+#define READ_HEAD(head, object) bpf_probe_read_kernel(head, sizeof(*(head)), object)
 /*
  * Returns a member from the copied head of an object, or reads it from the object if this kernel has it beyond the
  * head.
@@ -52,6 +59,7 @@ static __always_inline u32 span_number(struct span span)
 			value_ = BPF_CORE_READ(object, member);                                                        \
 		value_;                                                                                                \
 	})
+#endif
 
 /* Appends a string. If it cannot be read, the span is empty and marked as cut. */
 static __always_inline u32 append_text(u64 address, bool from_kernel)
@@ -71,8 +79,8 @@ static __always_inline u32 append_text(u64 address, bool from_kernel)
 			   : bpf_probe_read_user_str(target, TEXT_BYTES_MAX, (void *)address);
 	if (read <= 0)
 		return span_value(start, 0, true);
-	/* Without the terminating zero. */
-	scratch->tail_bytes = start + read - 1;
+	/* The terminating zero is not part of the span. */
+	scratch->tail_bytes = start + read;
 	return span_value(start, read - 1, read == TEXT_BYTES_MAX);
 }
 
@@ -122,13 +130,16 @@ static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 	return span_value(start, length, false);
 }
 
+#define fits_name(start, used)                                                                                         \
+	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && (used) - (start) <= TEXT_BYTES_MAX - NAME_BYTES_MAX)
+
 /* Appends one path component with its terminating zero. Returns false if it does not fit. */
 static __always_inline bool append_name(struct scratch *scratch, u32 start, const void *name)
 {
 	u32 used = scratch->tail_bytes;
 	long read;
 
-	if (used > TAIL_START_MAX + TEXT_BYTES_MAX - NAME_BYTES_MAX || used - start > TEXT_BYTES_MAX - NAME_BYTES_MAX)
+	if (!fits_name(start, used))
 		return false;
 	read = bpf_probe_read_kernel_str(&scratch->bytes[FIXED_BYTES_MAX + used], NAME_BYTES_MAX, name);
 	if (read <= 0)
@@ -137,12 +148,35 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 	return true;
 }
 
+/* The same without a helper call, for a name that is stored within its dentry. Returns false for all others. */
+static __always_inline bool append_short_name(struct scratch *scratch, u32 start, struct dentry *dentry,
+					      const void *name)
+{
+#ifdef DIRECT_READS
+	u64 length = BPF_CORE_READ(dentry, d_name.len), used = scratch->tail_bytes;
+	u8 *target;
+
+	if (length >= SHORT_NAME_BYTES || !fits_name(start, used))
+		return false;
+	KEEP_BOUND(length);
+	KEEP_BOUND(used);
+	target = &scratch->bytes[FIXED_BYTES_MAX + used];
+	for (u32 at = 0; at < SHORT_NAME_BYTES; at += sizeof(u64))
+		read_kernel(target + at, sizeof(u64), name + at);
+	target[length] = 0;
+	scratch->tail_bytes = used + length + 1;
+	return true;
+#else
+	return false;
+#endif
+}
+
 /* Pipes, sockets, memfds and anonymous inodes: their dentry is its own parent and is not named "/". */
 static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start, const unsigned char *name)
 {
 	char first = 0;
 
-	bpf_probe_read_kernel(&first, 1, name);
+	read_kernel(&first, 1, name);
 	if (first == '/')
 		return true;
 	scratch->path_flags |= FILE_ROOTLESS;
@@ -193,7 +227,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 				continue;
 			}
 		}
-		bpf_probe_read_kernel(head, sizeof(*head), dentry);
+		READ_HEAD(head, dentry);
 		parent = HEAD_MEMBER(head, dentry, struct dentry, d_parent);
 		name = HEAD_MEMBER(head, dentry, struct dentry, d_name.name);
 		if (!parent || parent == dentry || dentry == mount_root) {
@@ -202,7 +236,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 			cut = !append_rootless_name(scratch, start, name);
 			break;
 		}
-		if (!append_name(scratch, start, name))
+		if (!append_short_name(scratch, start, dentry, name) && !append_name(scratch, start, name))
 			break;
 		dentry = parent;
 	}
@@ -237,7 +271,7 @@ __noinline u64 cgroup_directory(u64 task_address)
 
 		if (i >= count)
 			break;
-		bpf_probe_read_kernel(&state, sizeof(state), (void *)(subsystems + i * sizeof(void *)));
+		read_kernel(&state, sizeof(state), (void *)(subsystems + i * sizeof(void *)));
 		struct kernfs_node *node = BPF_CORE_READ(state, cgroup, kn);
 
 		if (node && kernfs_parent(node))

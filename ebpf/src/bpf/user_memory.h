@@ -45,7 +45,7 @@ static __always_inline bool is_ring_request(struct scratch *scratch)
 /* The text of a system call is in user memory. The text of an io_uring request was already copied by the kernel. */
 static __always_inline struct span append_given_text(struct scratch *scratch, u64 address)
 {
-	return span_of(is_ring_request(scratch) ? append_kernel_text(address) : append_user_text(address));
+	return span_of(is_ring_request(scratch) ? append_kernel_text(address) : append_text(address, false));
 }
 
 /* Copies one path from its argument positions. */

@@ -121,15 +121,11 @@ static __always_inline u32 left_by_choice(const struct value_filter *filter, str
 }
 
 /* Returns the alternatives that are possible, from the values that are known before the record is built. */
-__noinline int possible_alternatives(void)
+static __always_inline int possible_alternatives(struct scratch *scratch)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	struct value_filter *filter;
+	struct value_filter *filter = filter_of(scratch);
 	u32 left, word;
 
-	if (!scratch)
-		return -1;
-	filter = filter_of(scratch);
 	if (!filter)
 		return -1;
 	left = left_by_errno(filter, scratch->call.result);
@@ -161,7 +157,7 @@ static __always_inline bool is_filtered_by_values(struct scratch *scratch)
 {
 	if (!scratch->call.plan.values)
 		return false;
-	scratch->call.alternatives = possible_alternatives();
+	scratch->call.alternatives = possible_alternatives(scratch);
 	if (scratch->call.alternatives)
 		return false;
 	count_filtered(FILTERED_VALUES);

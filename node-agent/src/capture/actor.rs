@@ -13,6 +13,7 @@ use tokio::io::unix::AsyncFd;
 use tracing::{debug, error, info, warn};
 
 use super::metrics::{CaptureMetrics, publish_hooks};
+use super::ring::SETTLE_NS;
 use super::{
     DropReport, KernelEvent, Progress as SourceProgress, Repair, RequiredSyscalls, SharedCapabilities, Source,
 };
@@ -24,6 +25,9 @@ const MAILBOX_MAX: usize = 16;
 
 /// Batches read in one turn before other actors of this arbiter run.
 const TURN_BATCHES_MAX: usize = 8;
+
+/// Turns after a wake-up, while new events keep arriving. The timer then takes over.
+const WAKE_TURNS_MAX: usize = 3;
 
 /// Delay before a batch is sent again after the mailbox of detection was full.
 const RETRY: Duration = Duration::from_millis(1);
@@ -60,7 +64,7 @@ pub struct StopCapture;
 #[rtype(result = "()")]
 struct Drain;
 
-/// A ring buffer has reached its wake-up threshold.
+/// A ring buffer has its first record, or has reached its wake-up threshold.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Wake;
@@ -78,6 +82,8 @@ pub struct CaptureActor {
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     finished: bool,
+    /// The next [`Drain`].
+    timer: Option<SpawnHandle>,
 }
 
 impl std::fmt::Debug for CaptureActor {
@@ -106,6 +112,7 @@ impl CaptureActor {
             failure,
             shutdown_report: Arc::default(),
             finished: false,
+            timer: None,
         };
         actor.publish_capabilities();
         actor
@@ -191,7 +198,24 @@ impl CaptureActor {
         None
     }
 
-    /// Reads the ring buffers as soon as one reaches its wake-up threshold, without waiting for the timer.
+    /// Replaces the next turn by one after this delay; `None` continues immediately.
+    fn schedule(&mut self, delay: Option<Duration>, ctx: &mut Context<Self>) {
+        let wait = async move {
+            match delay {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => tokio::task::yield_now().await,
+            }
+        };
+        let timer = ctx.spawn(wait.into_actor(self).map(|(), actor, ctx| {
+            actor.timer = None;
+            Handler::handle(actor, Drain, ctx);
+        }));
+        if let Some(previous) = self.timer.replace(timer) {
+            ctx.cancel_future(previous);
+        }
+    }
+
+    /// Reads the ring buffers as soon as one wakes its reader, without waiting for the timer.
     fn watch_ring_buffers(&self, ctx: &mut Context<Self>) {
         for descriptor in self.source.wake_descriptors() {
             match descriptor.try_clone_to_owned().and_then(register) {
@@ -250,22 +274,25 @@ impl Handler<Drain> for CaptureActor {
             return;
         }
         let next = if self.finished { (!self.send_pending()).then_some(RETRY) } else { self.turn() };
-        match next {
-            Some(delay) => {
-                ctx.notify_later(Drain, delay);
-            }
-            None => ctx.notify(Drain),
-        }
+        self.schedule(next, ctx);
     }
 }
 
 impl Handler<Wake> for CaptureActor {
     type Result = ();
 
-    fn handle(&mut self, _: Wake, _: &mut Self::Context) {
-        if !self.finished {
-            // The timer continues if this turn leaves events unread.
-            self.turn();
+    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        if self.finished {
+            return;
+        }
+        for _ in 0..WAKE_TURNS_MAX {
+            // Timers of the runtime take at least a millisecond.
+            std::thread::sleep(Duration::from_nanos(SETTLE_NS));
+            let next = self.turn();
+            self.schedule(next, ctx);
+            if next.is_none() || !self.source.has_unsettled_events() {
+                break;
+            }
         }
     }
 }

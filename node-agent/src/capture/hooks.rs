@@ -163,7 +163,7 @@ pub enum Attachment {
     /// Typed tracepoints where the kernel supports them, otherwise raw ones.
     #[default]
     Best,
-    /// Raw tracepoints only.
+    /// As on the oldest kernels: raw tracepoints, and helper calls to read kernel memory.
     RawOnly,
 }
 
@@ -217,11 +217,28 @@ impl Hooks {
 
     /// Attaches the needed hooks that are not attached yet. A hook that failed is not tried again.
     pub(super) fn attach_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
+        if self.attachment == Attachment::Best {
+            self.load_needed(calls, btf);
+        }
         for slot in &mut self.slots {
             if slot.link.is_none() && slot.reason(calls).is_some() {
                 slot.link = Some(attach(&mut self.object, slot.program, self.attachment, btf));
             }
         }
+    }
+
+    /// Lets the kernel verify the typed programs in parallel. One that fails is loaded again when it is attached.
+    fn load_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
+        let needed = self.slots.iter().filter(|slot| slot.link.is_none() && slot.reason(calls).is_some());
+        let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
+        std::thread::scope(|scope| {
+            for (name, code) in self.object.programs_mut() {
+                if let Some(program) = needed.iter().find(|program| program.typed == name) {
+                    let load = move || <&mut BtfTracePoint>::try_from(code)?.load(program.tracepoint, btf);
+                    drop(std::thread::Builder::new().spawn_scoped(scope, load));
+                }
+            }
+        });
     }
 
     /// Returns whether a needed hook is not attached yet.

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use aya::maps::RingBuf;
+use aya::maps::{Map, RingBuf};
 use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
 
 use super::bpf_maps::{self, BpfMapError, BpfMaps};
 use super::hooks::{Attachment, Hooks};
+use super::loader::{Loader, Reads};
 use super::poll_interval::PollInterval;
 use super::process_iter::ProcessIter;
 use super::ring::RingBuffers;
 use super::scope::{CgroupScope, Scope, ScopeError, descendants_of};
-use super::self_protection::SelfProtectionSlot;
+use super::self_protection::{SelfProtectionError, SelfProtectionLevel, SelfProtectionPrograms, SelfProtectionSlot};
 use super::{
     CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source, SourceError, freeze_maps,
     kernel_support,
@@ -48,8 +49,8 @@ pub struct KernelOptions {
     /// Size of the ring buffer for bulk events in bytes, rounded up to a power of two; each of the other two has half
     /// of it.
     pub ring_buffer_size: u32,
-    /// A ring buffer wakes its reader when it contains this many bytes, or an eighth of its size if that is less; 0
-    /// disables wake-ups, so that only the timer reads it.
+    /// A ring buffer wakes its reader for its first record, and when it contains this many bytes or an eighth of its
+    /// size; 0 disables wake-ups, so that only the timer reads it.
     pub wake_bytes: u32,
     /// Bulk events per second of each cgroup while the bulk ring buffer is three quarters full; 0 disables the limit.
     pub cgroup_rate_limit: u32,
@@ -61,8 +62,14 @@ pub struct KernelOptions {
     pub scope: Scope,
     /// Program types that may be used.
     pub attachment: Attachment,
-    /// Attach the `sys_exit` hook even if no rule needs it, so that the self-protection program can use it.
-    pub self_protection: bool,
+    /// The programs of self-protection that are loaded together with those of the capture.
+    pub self_protection: Option<SelfProtectionLevel>,
+}
+
+impl KernelOptions {
+    fn protects_syscalls(&self) -> bool {
+        self.self_protection == Some(SelfProtectionLevel::Syscalls)
+    }
 }
 
 /// Default of [`KernelOptions::cgroup_rate_limit`]: far above the rate of one service, far below the capacity of one
@@ -79,7 +86,7 @@ impl Default for KernelOptions {
             kernel_filtering: true,
             scope: Scope::Host,
             attachment: Attachment::Best,
-            self_protection: false,
+            self_protection: None,
         }
     }
 }
@@ -123,6 +130,9 @@ pub enum OpenError {
     /// The kernel rejected every program.
     #[error("failed to attach any BPF program: {0}")]
     NothingAttached(String),
+    /// The kernel rejected a program with direct reads. [`KernelSource::open`] then loads the other variant.
+    #[error("failed to attach all BPF programs: {0}")]
+    DirectReads(String),
 }
 
 /// Reads events of the running kernel. Dropping it detaches and frees all BPF objects: nothing is pinned.
@@ -133,6 +143,8 @@ pub struct KernelSource {
     hooks: Hooks,
     capabilities: CapabilityMatrix,
     process_iter: Option<ProcessIter>,
+    self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
+    has_direct_reads: bool,
     /// The system calls that the maps currently select.
     syscalls: RequiredSyscalls,
     kernel_filtering: bool,
@@ -156,23 +168,41 @@ impl KernelSource {
             Scope::Cgroup(path) => CgroupScope::find(path)?,
             Scope::Host | Scope::ProcessTree(_) => CgroupScope::default(),
         };
+        let constants = Constants::new(options, cgroup);
+        if options.attachment == Attachment::Best {
+            match Self::open_with(options, &constants, Reads::Direct) {
+                Err(OpenError::DirectReads(error)) => {
+                    tracing::warn!(error, "BPF programs read kernel memory by helper calls, at a higher cost");
+                }
+                result => return result,
+            }
+        }
+        Self::open_with(options, &constants, Reads::Portable)
+    }
+
+    fn open_with(options: &KernelOptions, constants: &Constants, reads: Reads) -> Result<Self, OpenError> {
+        let aya = constants.loader();
         let btf = Btf::from_sys_fs().map_err(OpenError::Btf)?;
-        let mut object = load(options, cgroup, &btf)?;
-        let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
-        // The self-protection module freezes its map after it has written its program into it.
-        let self_protection_map = options.self_protection.then_some(SelfProtectionSlot::MAP);
-        let writable: Vec<&str> = WRITABLE_MAPS.into_iter().chain(scope_map).chain(self_protection_map).collect();
-        freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
+        let mut loader = Loader::new(aya, &btf, reads);
+        let mut object = load_sensor(&mut loader, options)?;
         let mut maps = BpfMaps::take(&mut object)?;
-        let ring_buffers = take_ring_buffers(&mut object)?;
+        let ring_maps = ["critical", "normal", "bulk"].map(|name| (name, object.take_map(name)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
         maps.write_syscalls(&syscalls)?;
         if let Scope::ProcessTree(root) = options.scope {
             maps.add_to_scope(&BTreeSet::from([root]))?;
         }
-        let mut hooks = Hooks::new(object, options.attachment, options.self_protection);
-        hooks.attach_needed(&options.syscalls, &btf);
+        let mut hooks = Hooks::new(object, options.attachment, options.protects_syscalls());
+        let (process_iter, self_protection) = std::thread::scope(|scope| {
+            scope.spawn(|| hooks.attach_needed(&options.syscalls, &btf));
+            let process_iter = ProcessIter::load(&mut loader)
+                .inspect_err(|error| tracing::warn!(%error, "BPF process iterator is not available, using /proc"));
+            (process_iter, options.self_protection.map(|level| SelfProtectionPrograms::load(&mut loader, level)))
+        });
         let capabilities = hooks.matrix(&options.syscalls);
+        if loader.has_direct_reads() && (!capabilities.is_complete() || matches!(self_protection, Some(Err(_)))) {
+            return Err(OpenError::DirectReads(reasons(&capabilities)));
+        }
         if capabilities.attached() == 0 {
             return Err(OpenError::NothingAttached(reasons(&capabilities)));
         }
@@ -180,16 +210,20 @@ impl KernelSource {
             // Processes that were created before the fork program was attached.
             maps.add_to_scope(&descendants_of(root))?;
         }
-        let process_iter = ProcessIter::load(&btf)
-            .inspect_err(|error| tracing::warn!(%error, "BPF process iterator is not available, using /proc"));
+        let has_direct_reads = loader.has_direct_reads();
+        // Before the ring buffers are mapped, to keep the peak of the memory low.
+        drop(btf);
+        super::release_free();
         Ok(Self {
-            ring_buffers,
+            ring_buffers: map_ring_buffers(ring_maps)?,
             poll_interval: PollInterval::default(),
             maps,
             hooks,
             capabilities,
             // The iterator lists only the PID namespace of its reader.
             process_iter: process_iter.ok().filter(|_| super::has_host_pids()),
+            self_protection,
+            has_direct_reads,
             syscalls,
             kernel_filtering: options.kernel_filtering,
         })
@@ -200,10 +234,17 @@ impl KernelSource {
         self.process_iter.take()
     }
 
-    /// Returns the slot for the self-protection program; `None` if it was not requested or this kernel does not support
-    /// calling one program from another.
-    pub(crate) fn take_self_protection_slot(&mut self) -> Option<SelfProtectionSlot> {
-        self.hooks.take_self_protection_map(SelfProtectionSlot::MAP).map(SelfProtectionSlot::new)
+    /// Returns the programs of self-protection, or why they could not be loaded; `None` if they were not requested.
+    pub(crate) fn take_self_protection(&mut self) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
+        if let Some(Ok(programs)) = &mut self.self_protection {
+            programs.slot = self.hooks.take_self_protection_map(SelfProtectionSlot::MAP).map(SelfProtectionSlot::new);
+        }
+        self.self_protection.take()
+    }
+
+    /// Returns whether the programs read kernel memory by plain loads, which needs Linux 6.2.
+    pub fn has_direct_reads(&self) -> bool {
+        self.has_direct_reads
     }
 
     /// Marks processes that belong to a container although they have the namespaces of the host, so that rules about
@@ -219,7 +260,7 @@ impl KernelSource {
 impl Source for KernelSource {
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
         let read = self.ring_buffers.drain(batch);
-        self.poll_interval.update(read.events);
+        self.poll_interval.update(read.events + usize::from(self.has_unsettled_events()));
         Ok(read)
     }
 
@@ -229,6 +270,10 @@ impl Source for KernelSource {
 
     fn wake_descriptors(&self) -> Vec<BorrowedFd<'_>> {
         self.ring_buffers.descriptors()
+    }
+
+    fn has_unsettled_events(&self) -> bool {
+        self.ring_buffers.has_unsettled_events()
     }
 
     fn set_syscalls(&mut self, syscalls: &RequiredSyscalls) -> Result<(), SourceError> {
@@ -277,41 +322,73 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
     if enabled { syscalls.clone() } else { syscalls.clone().unfiltered() }
 }
 
-fn load(options: &KernelOptions, cgroup: CgroupScope, btf: &Btf) -> Result<Ebpf, OpenError> {
-    let bulk_bytes = options.ring_buffer_size.clamp(RING_BYTES_MIN, RING_BYTES_MAX).next_power_of_two();
-    let own_pid = super::own_host_pid();
-    let tree = u32::from(matches!(options.scope, Scope::ProcessTree(_)));
-    let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
-    let wake_bytes = options.wake_bytes.min(bulk_bytes / 8);
-    let process_bytes = other_bytes / 2;
-    let fair_bytes = bulk_bytes / 4 * 3;
-    let fair_interval_ns = 1_000_000_000_u64.checked_div(options.cgroup_rate_limit.into()).unwrap_or(0);
-    let host_mounts = kernel_support::mount_namespace();
-    let fair_burst_ns = CGROUP_BURST_EVENTS * fair_interval_ns;
-    EbpfLoader::new()
-        .btf(Some(btf))
-        .override_global("config_own_pid", &own_pid, true)
-        .override_global("config_wake_bytes", &wake_bytes, true)
-        .override_global("config_host_mounts", &host_mounts, true)
-        .override_global("config_process_bytes", &process_bytes, true)
-        .override_global("config_fair_bytes", &fair_bytes, true)
-        .override_global("config_fair_interval_ns", &fair_interval_ns, true)
-        .override_global("config_fair_burst_ns", &fair_burst_ns, true)
-        .override_global("config_scope_cgroup", &cgroup.id, true)
-        .override_global("config_scope_level", &cgroup.level, true)
-        .override_global("config_scope_tree", &tree, true)
-        .map_max_entries("critical", other_bytes)
-        .map_max_entries("normal", other_bytes)
-        .map_max_entries("bulk", bulk_bytes)
-        .load(tiercel_ebpf::sensor_object())
-        .map_err(|error| {
-            if kernel_support::is_permission_error(&error) { OpenError::NotAllowed } else { OpenError::Load(error) }
-        })
+/// Values that are set before the programs are loaded, by their names in `maps.h`.
+struct Constants {
+    short: [(&'static str, u32); 7],
+    long: [(&'static str, u64); 3],
+    ring_bytes: [(&'static str, u32); 3],
 }
 
-fn take_ring_buffers(object: &mut Ebpf) -> Result<RingBuffers, BpfMapError> {
-    let mut ring_buffer = |name| bpf_maps::take(object, name, RingBuf::try_from);
-    Ok(RingBuffers::new(ring_buffer("critical")?, ring_buffer("normal")?, ring_buffer("bulk")?))
+impl Constants {
+    fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
+        let bulk_bytes = options.ring_buffer_size.clamp(RING_BYTES_MIN, RING_BYTES_MAX).next_power_of_two();
+        let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
+        let fair_interval_ns = 1_000_000_000_u64.checked_div(options.cgroup_rate_limit.into()).unwrap_or(0);
+        Self {
+            short: [
+                ("config_own_pid", super::own_host_pid()),
+                ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
+                ("config_host_mounts", kernel_support::mount_namespace()),
+                ("config_process_bytes", other_bytes / 2),
+                ("config_fair_bytes", bulk_bytes / 4 * 3),
+                ("config_scope_level", cgroup.level),
+                ("config_scope_tree", matches!(options.scope, Scope::ProcessTree(_)).into()),
+            ],
+            long: [
+                ("config_fair_interval_ns", fair_interval_ns),
+                ("config_fair_burst_ns", CGROUP_BURST_EVENTS * fair_interval_ns),
+                ("config_scope_cgroup", cgroup.id),
+            ],
+            ring_bytes: [("critical", other_bytes), ("normal", other_bytes), ("bulk", bulk_bytes)],
+        }
+    }
+
+    /// Returns a loader that sets these values in each object that has them.
+    fn loader(&self) -> EbpfLoader<'_> {
+        let mut loader = EbpfLoader::new();
+        // Frees aya's private copy of the BTF, about 25 MB, before ours is parsed.
+        loader.btf(None);
+        for (name, value) in &self.short {
+            loader.override_global(name, value, false);
+        }
+        for (name, value) in &self.long {
+            loader.override_global(name, value, false);
+        }
+        for (name, bytes) in self.ring_bytes {
+            loader.map_max_entries(name, bytes);
+        }
+        loader
+    }
+}
+
+/// Loads the object of the capture, and freezes the maps that the agent does not write.
+fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf, OpenError> {
+    let object = loader.load(tiercel_ebpf::SENSOR).map_err(|error| {
+        if kernel_support::is_permission_error(&error) { OpenError::NotAllowed } else { OpenError::Load(error) }
+    })?;
+    let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
+    // The self-protection module freezes its map after it has written its program into it.
+    let self_protection_map = options.protects_syscalls().then_some(SelfProtectionSlot::MAP);
+    let writable: Vec<&str> = WRITABLE_MAPS.into_iter().chain(scope_map).chain(self_protection_map).collect();
+    freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
+    Ok(object)
+}
+
+fn map_ring_buffers(maps: [(&'static str, Option<Map>); 3]) -> Result<RingBuffers, BpfMapError> {
+    let [critical, normal, bulk] = maps.map(|(name, map)| {
+        RingBuf::try_from(map.ok_or(BpfMapError { name, source: None })?).map_err(bpf_maps::failed(name))
+    });
+    Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
 fn reasons(capabilities: &CapabilityMatrix) -> String {

@@ -9,6 +9,10 @@ pub(super) struct Merge {
 }
 
 impl Merge {
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Adds an event.
     pub(super) fn push(&mut self, event: KernelEvent) {
         self.pending.push(event);

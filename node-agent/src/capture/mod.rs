@@ -14,6 +14,7 @@ pub mod kernel;
 pub mod kernel_event;
 mod kernel_filter;
 mod kernel_support;
+mod loader;
 mod map_value;
 mod memory;
 mod merge;
@@ -43,14 +44,14 @@ pub(crate) use host_files::{has_host_pids, host_path, host_root_of, is_in_pod, o
 pub use kernel::{CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError};
 pub use kernel_event::{Class, KernelEvent};
 pub(crate) use kernel_support::raise_locked_memory_limit;
-pub(crate) use memory::release_free;
+pub(crate) use memory::{release_free, release_startup_code, unmap_ring_copies};
 pub(crate) use metrics::queued_batches;
 pub use named_files::NamedFile;
 pub(crate) use named_files::{NAMED_PATHS_MAX, named_files};
 pub(crate) use namespaces::{host_namespaces, namespaces};
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use scope::{Scope, ScopeError};
-pub(crate) use self_protection::SelfProtectionSlot;
+pub use self_protection::SelfProtectionLevel;
 pub use syscall::{RequiredSyscalls, reads_environment};
 
 /// Returns kernel events in the order of their timestamps.
@@ -61,9 +62,14 @@ pub trait Source: Send {
     /// Returns how long to wait before the next call of `next_batch`.
     fn poll_interval(&self) -> Duration;
 
-    /// Returns the file descriptors that become readable when much data is pending, before `poll_interval` has elapsed.
+    /// Returns the file descriptors that become readable when events are pending, before `poll_interval` has elapsed.
     fn wake_descriptors(&self) -> Vec<BorrowedFd<'_>> {
         Vec::new()
+    }
+
+    /// Returns whether events were read but not returned yet, because older ones may still follow.
+    fn has_unsettled_events(&self) -> bool {
+        false
     }
 
     /// Sets the system calls to capture after the rules have changed. System calls that were captured before and are

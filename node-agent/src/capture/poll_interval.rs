@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Interval under load; it determines the latency of an event.
 const BUSY: Duration = Duration::from_millis(1);
-/// Interval on an idle host: 100 wake-ups per second. A ring buffer of 8 MiB lasts 50 ms at 150 MB/s.
+/// Interval on an idle host: 100 wake-ups per second. The first event wakes the reader at once.
 const IDLE: Duration = Duration::from_millis(10);
 
 /// Interval between two reads of the ring buffers: minimal after an event, doubled with each read without events.

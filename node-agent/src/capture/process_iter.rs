@@ -4,8 +4,10 @@ use std::io::Read as _;
 
 use aya::programs::links::LinkError;
 use aya::programs::{Iter, ProgramError};
-use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
+use aya::{Ebpf, EbpfError};
 use tiercel_ebpf::abi::RunningProcess;
+
+use super::loader::Loader;
 
 /// Name of the program in the object file.
 const PROGRAM: &str = "process_iter";
@@ -39,9 +41,9 @@ impl ProcessIter {
     ///
     /// # Errors
     /// If the kernel does not support it; use /proc instead.
-    pub fn load(btf: &Btf) -> Result<Self, ProcessIterError> {
-        let mut object = EbpfLoader::new().btf(Some(btf)).load(tiercel_ebpf::process_iter_object())?;
-        program(&mut object)?.load("task", btf)?;
+    pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
+        let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
+        program(&mut object)?.load("task", loader.btf)?;
         Ok(Self { object })
     }
 

@@ -13,7 +13,7 @@ const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
 /// A BPF program takes the timestamp at its start and submits the record at its end, some microseconds later, with
 /// preemption disabled. Younger events stay in [`Merge`], because older ones may still be on their way.
-const SETTLE_NS: u64 = 200_000;
+pub(super) const SETTLE_NS: u64 = 200_000;
 
 /// Reads the ring buffers of all classes.
 pub(super) struct RingBuffers {
@@ -59,6 +59,10 @@ impl RingBuffers {
             }
         }
         ReadResult { events: self.merge.release(horizon_ns, batch), progress }
+    }
+
+    pub(super) fn has_unsettled_events(&self) -> bool {
+        !self.merge.is_empty()
     }
 
     pub(super) fn malformed(&self) -> u64 {

@@ -8,10 +8,11 @@ use std::path::Path;
 use aya::maps::{Array, HashMap, Map, MapData, MapError, ProgramArray, RingBuf};
 use aya::pin::PinError;
 use aya::programs::{BtfTracePoint, ProgramError};
-use aya::{Btf, BtfError, Ebpf, EbpfError, EbpfLoader};
+use aya::{Ebpf, EbpfError};
 use tiercel_ebpf::self_protection::{Actor, OWN_LINK, OWN_MAP, OWN_PROGRAM, OWN_THREAD, OwnObject, TamperEvent};
 use tracing::debug;
 
+use super::loader::Loader;
 use super::map_value::MapValue;
 use super::{BpfObjects, freeze_map, freeze_maps};
 
@@ -27,7 +28,7 @@ const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 /// Map entry through which the `sys_exit` program of the capture calls [`SYSCALL_PROGRAM`]. One program on that
 /// tracepoint costs less than two.
 #[derive(Debug)]
-pub(crate) struct SelfProtectionSlot(Map);
+pub(super) struct SelfProtectionSlot(Map);
 
 impl SelfProtectionSlot {
     /// Name of the map in the object of the capture.
@@ -54,9 +55,6 @@ const OWN_MAP_NAME: &str = "own_objects";
 /// Self-protection could not be started or queried.
 #[derive(Debug, thiserror::Error)]
 pub enum SelfProtectionError {
-    /// The BTF of the kernel cannot be read.
-    #[error("failed to read the BTF of the kernel")]
-    Btf(#[from] BtfError),
     /// The kernel or aya rejected the object file.
     #[error("failed to load the BPF programs of self-protection")]
     Load(#[from] EbpfError),
@@ -97,24 +95,47 @@ impl std::fmt::Debug for SelfProtection {
     }
 }
 
+/// What self-protection watches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SelfProtectionLevel {
+    /// Signals to the agent.
+    Signals,
+    /// Also debuggers, memory accesses and bpf(2), which needs the `sys_exit` hook even if no rule does.
+    Syscalls,
+}
+
+/// The programs, verified by the kernel but not attached yet.
+#[derive(Debug)]
+pub(crate) struct SelfProtectionPrograms {
+    object: Ebpf,
+    /// `None` if the program for system calls must be attached by itself.
+    pub(super) slot: Option<SelfProtectionSlot>,
+}
+
+impl SelfProtectionPrograms {
+    pub(super) fn load(loader: &mut Loader<'_>, level: SelfProtectionLevel) -> Result<Self, SelfProtectionError> {
+        let mut object = loader.load(tiercel_ebpf::SELF_PROTECTION)?;
+        freeze_maps(&object, &[OWN_MAP_NAME])?;
+        let syscalls = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
+        for program @ (_, tracepoint) in PROGRAMS.into_iter().chain(syscalls) {
+            find(&mut object, program)?.load(tracepoint, loader.btf).map_err(attach_error(program))?;
+        }
+        Ok(Self { object, slot: None })
+    }
+}
+
 impl SelfProtection {
-    /// Loads and attaches the programs. The one for system calls is attached only if `syscalls` is set; it uses `slot`
-    /// if there is one.
+    /// Attaches the programs.
     ///
     /// # Errors
     /// If the kernel rejects one of them.
-    pub(crate) fn open(syscalls: bool, mut slot: Option<SelfProtectionSlot>) -> Result<Self, SelfProtectionError> {
-        let btf = Btf::from_sys_fs()?;
-        let mut object = EbpfLoader::new()
-            .btf(Some(&btf))
-            .override_global("config_agent_pid", &super::own_host_pid(), true)
-            .load(tiercel_ebpf::self_protection_object())?;
-        freeze_maps(&object, &[OWN_MAP_NAME])?;
+    pub(crate) fn attach(programs: SelfProtectionPrograms) -> Result<Self, SelfProtectionError> {
+        let SelfProtectionPrograms { mut object, mut slot } = programs;
         for program in PROGRAMS {
-            attach(&mut object, program, &btf)?;
+            attach(&mut object, program)?;
         }
-        if syscalls {
-            watch_syscalls(&mut object, slot.as_mut(), &btf)?;
+        if find(&mut object, SYSCALL_PROGRAM)?.fd().is_ok() {
+            watch_syscalls(&mut object, slot.as_mut())?;
         }
         let mut protection = Self {
             events: RingBuf::try_from(take(&mut object, "tamper_events")?)?,
@@ -189,14 +210,10 @@ fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
 }
 
 /// Adds the program for system calls.
-fn watch_syscalls(
-    object: &mut Ebpf,
-    slot: Option<&mut SelfProtectionSlot>,
-    btf: &Btf,
-) -> Result<(), SelfProtectionError> {
+fn watch_syscalls(object: &mut Ebpf, slot: Option<&mut SelfProtectionSlot>) -> Result<(), SelfProtectionError> {
     match slot {
-        Some(slot) => slot.fill(load(object, SYSCALL_PROGRAM, btf)?)?,
-        None => attach(object, SYSCALL_PROGRAM, btf)?,
+        Some(slot) => slot.fill(find(object, SYSCALL_PROGRAM)?)?,
+        None => attach(object, SYSCALL_PROGRAM)?,
     }
     if let Err(error) = File::open(OWN_MEMORY) {
         debug!(%error, "failed to open {OWN_MEMORY}; self-protection checks every open in full");
@@ -204,20 +221,13 @@ fn watch_syscalls(
     Ok(())
 }
 
-fn attach(object: &mut Ebpf, program: Program, btf: &Btf) -> Result<(), SelfProtectionError> {
-    load(object, program, btf)?.attach().map_err(attach_error(program))?;
+fn attach(object: &mut Ebpf, program: Program) -> Result<(), SelfProtectionError> {
+    find(object, program)?.attach().map_err(attach_error(program))?;
     Ok(())
 }
 
-fn load<'a>(object: &'a mut Ebpf, program: Program, btf: &Btf) -> Result<&'a mut BtfTracePoint, SelfProtectionError> {
-    let (name, tracepoint) = program;
-    let loaded: &mut BtfTracePoint = object
-        .program_mut(name)
-        .ok_or(ProgramError::NotLoaded)
-        .and_then(TryInto::try_into)
-        .map_err(attach_error(program))?;
-    loaded.load(tracepoint, btf).map_err(attach_error(program))?;
-    Ok(loaded)
+fn find(object: &mut Ebpf, program @ (name, _): Program) -> Result<&mut BtfTracePoint, SelfProtectionError> {
+    object.program_mut(name).ok_or(ProgramError::NotLoaded).and_then(TryInto::try_into).map_err(attach_error(program))
 }
 
 fn attach_error((_, tracepoint): Program) -> impl FnOnce(ProgramError) -> SelfProtectionError {

@@ -79,7 +79,7 @@ pub(super) struct RawCapture {
     /// Capture file for `source: recording`.
     pub(super) recording: Option<Located<PathBuf>>,
     /// Size of the ring buffer for file events, a power of two. The buffers of rarer events are half as large.
-    /// Default: 8MiB.
+    /// Default: 4MiB on machines with up to 4 CPUs, otherwise 8MiB.
     pub(super) ring_buffer_size: Option<Located<ByteSize>>,
     /// File events per second and cgroup while the ring buffer is nearly full. 0 is no limit. Default: 10000.
     pub(super) cgroup_rate_limit: Option<u32>,

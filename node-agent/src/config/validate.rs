@@ -22,8 +22,6 @@ use super::{
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::enrich::{ApiServer, ContainerOptions, RuntimeSockets};
 
-/// Holds about 80,000 open records, a second of the busiest machine that we measured.
-const RING_BUFFER_SIZE_DEFAULT: ByteSize = ByteSize(8 << 20);
 /// The kernel needs whole pages; above 1 GiB a ring buffer is a mistake in the unit.
 const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=ByteSize(1 << 30);
 /// A day of alerts of a noisy host (1 kB each, 6 a second) without an aggregator.
@@ -123,7 +121,7 @@ fn bundles(
 
 fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
     let size = raw.ring_buffer_size.clone();
-    let ring_buffer_size = document.in_range(raw.ring_buffer_size, RING_BUFFER_SIZES, RING_BUFFER_SIZE_DEFAULT).0;
+    let ring_buffer_size = document.in_range(raw.ring_buffer_size, RING_BUFFER_SIZES, ring_buffer_size_default()).0;
     if let Some(size) = size.filter(|size| !size.value.0.is_power_of_two()) {
         document.error(&size, "expected a power of two, such as 8MiB");
     }
@@ -300,4 +298,10 @@ pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> 
         document.error(&path, format!("failed to open `{}`: {error}", path.value.display()));
     }
     path.value
+}
+
+/// All CPUs of the machine write into the ring buffers, whichever the agent may use.
+fn ring_buffer_size_default() -> ByteSize {
+    let cpus = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_CONF);
+    ByteSize(if matches!(cpus, Ok(Some(..=4))) { 4 << 20 } else { 8 << 20 })
 }

@@ -15,8 +15,8 @@ use super::incident_log::IncidentLog;
 use super::offending_process::OffendingProcess;
 use super::rule_writers::RuleWriters;
 use super::run_marker::RunMarker;
-use crate::capture::self_protection::{SelfProtection, SelfProtectionError, pinned_signal};
-use crate::capture::{BpfObjects, SelfProtectionSlot, own_host_pid};
+use crate::capture::self_protection::{SelfProtection, SelfProtectionError, SelfProtectionPrograms, pinned_signal};
+use crate::capture::{BpfObjects, own_host_pid};
 use crate::clock::boot_ns;
 use crate::detect::RuleWriter;
 use crate::enrich::{Host as _, LinuxHost};
@@ -33,10 +33,8 @@ const EVENTS_MAX: usize = 1_024;
 /// What to monitor.
 #[derive(Debug)]
 pub struct MonitorOptions {
-    /// Whether to detect debuggers, memory accesses and bpf(2) calls, which needs a program at the end of system calls.
-    pub syscalls: bool,
-    /// Where this program runs after that of the capture, which is cheaper than two separate programs.
-    pub(crate) slot: Option<SelfProtectionSlot>,
+    /// The BPF programs, or why they could not be loaded.
+    pub(crate) programs: Result<SelfProtectionPrograms, SelfProtectionError>,
     /// The files of the agent.
     pub files: FileWatch,
     /// Who changes the rule files.
@@ -63,7 +61,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Loads the BPF programs and starts watching files.
+    /// Attaches the BPF programs and starts watching files.
     ///
     /// # Errors
     /// If a BPF program cannot be loaded.
@@ -74,7 +72,7 @@ impl Monitor {
     ) -> Result<Self, SelfProtectionError> {
         options.files.start();
         let mut monitor = Self {
-            programs: SelfProtection::open(options.syscalls, options.slot)?,
+            programs: SelfProtection::attach(options.programs?)?,
             files: options.files,
             rule_writers: options.rule_writers,
             rule_writer: None,

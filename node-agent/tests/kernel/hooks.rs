@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use tiercel_agent::capture::kernel_event::KernelEventData;
 use tiercel_agent::capture::{
-    Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, Source,
+    Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, SelfProtectionLevel,
+    Source,
 };
 use tiercel_detection::event::kinds;
 
@@ -40,7 +41,11 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
 fn self_protection_always_needs_the_sys_exit_hook() {
     let Some(workload) = Workload::start("paths") else { return };
     let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
-    let options = KernelOptions { syscalls: nothing.clone(), self_protection: true, ..workload.options() };
+    let options = KernelOptions {
+        syscalls: nothing.clone(),
+        self_protection: Some(SelfProtectionLevel::Syscalls),
+        ..workload.options()
+    };
     let mut source = KernelSource::open(&options).unwrap();
     for calls in [&nothing, &RequiredSyscalls::all(), &nothing] {
         source.set_syscalls(calls).unwrap();
@@ -105,4 +110,14 @@ fn raw_tracepoints_report_the_same_events() {
         assert!(states(&source).iter().all(is_raw), "{:?}", states(&source));
         assert_eq!(counts(&capture_with(workload, source)), counts(&typed), "{scenario}");
     }
+}
+
+#[test]
+fn direct_reads_are_used_if_the_kernel_supports_them() {
+    let Some(mut workload) = Workload::start("exec") else { return };
+    let options = KernelOptions { self_protection: Some(SelfProtectionLevel::Syscalls), ..workload.options() };
+    let types = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
+    let is_supported = types.split(|byte| *byte == 0).any(|name| name == b"bpf_rdonly_cast");
+    assert_eq!(KernelSource::open(&options).unwrap().has_direct_reads(), is_supported);
+    workload.run();
 }

@@ -9,6 +9,7 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{MsgFlags, SockaddrIn, sendmsg};
 use proptest::prelude::*;
@@ -174,6 +175,52 @@ fn use_numbers(directory: &Path) {
     call(libc::SYS_rename, &[at(&text(directory.join("absent"))), at(&text("/etc/absent"))]);
 }
 
+/// Names in random trees. One is too long to be stored within a dentry.
+const NAMES: [&str; 7] =
+    ["a", "key", ".ssh", "shadow", "plain", "notes.txt", "a-name-that-is-longer-than-32-bytes.key"];
+
+/// Changes a tree at random and opens random paths in it, once per line of the input. All mounts are private.
+pub(crate) fn random_tree(directory: &Path) {
+    unshare(CloneFlags::CLONE_NEWNS).unwrap();
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+    let path = |parts: Vec<&'static str>, most| {
+        prop::collection::vec(prop::sample::select(parts), 1..=most).prop_map(|parts| parts.join("/"))
+    };
+    // Only opens for reading can leave the tree.
+    let spelled = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
+    let steps = prop::collection::vec((0..10, path(NAMES.into(), 2), path(NAMES.into(), 2), spelled), 150);
+    let mut runner = TestRunner::default();
+    for (round, _) in std::io::stdin().lock().lines().enumerate() {
+        let root = directory.join(round.to_string());
+        fs::create_dir(&root).unwrap();
+        std::env::set_current_dir(&root).unwrap();
+        for (kind, from, to, spelled) in steps.new_tree(&mut runner).unwrap().current() {
+            // Most random changes are impossible.
+            drop(change_tree(kind, &root.join(from), &root.join(&to)));
+            for path in [root.join(&spelled), root.join(&to), spelled.into(), to.into()] {
+                drop(fs::File::open(path));
+            }
+        }
+        call(libc::SYS_chdir, &[at(&text(END))]);
+    }
+}
+
+fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
+    match kind {
+        0 | 1 => fs::create_dir_all(to),
+        2 | 3 => fs::write(to, ""),
+        4 => fs::hard_link(from, to),
+        5 => symlink(from, to),
+        6 => fs::rename(from, to),
+        7 => std::env::set_current_dir(to),
+        8 => Ok(mount(Some(from), to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?),
+        _ => {
+            let layers = format!("lowerdir={}:{}", from.display(), to.display());
+            Ok(mount(Some("overlay"), to, Some("overlay"), MsFlags::empty(), Some(&*layers))?)
+        }
+    }
+}
+
 /// Leaves a container: a process that started in its own mount namespace runs a command in that of the host.
 pub(crate) fn leave(_: &Path) {
     let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
@@ -306,6 +353,20 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
 }
 
 #[test]
+fn default_rules_allow_filtering_by_path() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
+    // The emulated machines have the installed rules only.
+    let entries = fs::read_dir(directory).or_else(|_| fs::read_dir("/etc/tiercel/rules.d")).unwrap();
+    let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
+    paths.sort();
+    let read = |path: &PathBuf| RuleFile { name: path.display().to_string(), text: fs::read_to_string(path).unwrap() };
+    let Some(workload) = Workload::start(SCENARIO) else { return };
+    let (count, filtered) = compare("default rules", workload, std::iter::once(paths.iter().map(read).collect()));
+    assert!(count > 0 && filtered.path > 0, "{count} alerts, {filtered:?}");
+}
+
+#[test]
 fn random_rules_have_the_same_alerts_with_kernel_filtering() {
     let sets = std::env::var("TIERCEL_RANDOM_RULES").map_or(RANDOM_SETS, |text| text.parse().unwrap());
     let mut runner = TestRunner::default();
@@ -316,6 +377,31 @@ fn random_rules_have_the_same_alerts_with_kernel_filtering() {
     let Some(workload) = Workload::start(SCENARIO) else { return };
     let (count, filtered) = compare("random rules", workload, files);
     assert!(count > 0 && filtered.values > 0, "{count} alerts, {filtered:?}");
+}
+
+#[test]
+fn random_trees_have_the_same_alerts_with_kernel_filtering() {
+    const TESTS: [&str; 10] = [
+        "fd.name contains /a/",
+        "fd.name endswith /key",
+        "fd.name contains .ssh/shadow",
+        "fd.name contains plain/a",
+        "fd.name glob \"*/.ssh/*\"",
+        "fd.name glob \"*/[a-k]*.key\"",
+        "fd.filename in (shadow, notes.txt)",
+        "fd.name endswith bytes.key",
+        "fd.nameraw contains ../",
+        "fd.nameraw contains ./key",
+    ];
+    let rounds = std::env::var("TIERCEL_RANDOM_RULES").map_or(2 * TESTS.len(), |text| text.parse().unwrap());
+    let files = TESTS.iter().cycle().take(rounds).map(|test| {
+        let text = rules_of(&[format!("evt.type in (open, openat) and {test}")]);
+        vec![RuleFile { name: "trees.yaml".to_owned(), text }]
+    });
+    let Some(workload) = Workload::start("random tree") else { return };
+    let (count, filtered) = compare("random trees", workload, files);
+    // Half of the 600 opens of a round are relative; those must be filtered too.
+    assert!(count > rounds && filtered.path > 330 * rounds as u64, "{count} alerts, {filtered:?}");
 }
 
 #[test]

@@ -70,6 +70,7 @@ fn run() {
         "path change" => path_change(&directory),
         "cgroups" => crate::cgroups::run(),
         "leave a container" => crate::kernel_filter::leave(&directory),
+        "random tree" => crate::kernel_filter::random_tree(&directory),
         "mixed syscalls" => crate::kernel_filter::run(&directory),
         "io_uring evasions" => crate::syscall_interfaces::evade(&directory),
         other => match other.strip_prefix("interface ") {

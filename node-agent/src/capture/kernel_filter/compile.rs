@@ -231,7 +231,7 @@ impl<'a> FilterBuilder<'a> {
         }
         if let Some(trigrams) = trigrams::of_patterns(patterns) {
             self.by_path |= alternative;
-            trigrams.into_iter().for_each(|trigram| trigrams::add(&mut self.paths, trigram, alternative));
+            trigrams.into_iter().for_each(|pair| trigrams::add(&mut self.paths, pair, alternative));
         }
     }
 

@@ -13,9 +13,9 @@ const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/sha
 /// so a trigram cannot span two of them.
 type Trigram = [u8; 3];
 
-/// Returns a trigram for each pattern; every path that matches the pattern contains it. `None` if a pattern is too
-/// short, or is not a text comparison.
-pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<Trigram>> {
+/// Returns two trigrams for each pattern; every path that matches the pattern contains them. `None` if a pattern is
+/// too short, or is not a text comparison.
+pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;
     }
@@ -23,25 +23,29 @@ pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<Trigram>> {
     lists.into_iter().flatten().map(|text| rarest(text.as_bytes())).collect()
 }
 
-/// Returns the trigram of a text that is rarest in common paths.
-fn rarest(text: &[u8]) -> Option<Trigram> {
+/// Returns the two trigrams of a text that are rarest in common paths; twice the same if it has only one.
+fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     // U+FFFD replaces invalid bytes, which the BPF program sees unchanged.
     if text.windows(3).any(|three| three == "\u{fffd}".as_bytes()) {
         return None;
     }
     let candidates = text.windows(3).filter(|three| three[1] != b'/' && !three.contains(&0));
-    let rarest = candidates.min_by_key(|three| COMMON.windows(3).filter(|known| known == three).count())?;
-    rarest.try_into().ok()
+    let frequency = |three: &&[u8]| COMMON.windows(3).filter(|known| known == three).count();
+    let first = candidates.clone().min_by_key(frequency)?;
+    let second = candidates.rev().filter(|three| *three != first).min_by_key(frequency).unwrap_or(first);
+    Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
-/// Adds an alternative that requires the trigram. Paths that the kernel walks from leaf to root have zero bytes instead
-/// of slashes.
-pub(super) fn add(table: &mut PathTrigrams, trigram: Trigram, alternative: u32) {
-    for [first, second, third] in [trigram, trigram.map(|byte| if byte == b'/' { 0 } else { byte })] {
-        let number = u32::from(first) << 16 | u32::from(second) << 8 | u32::from(third);
-        // Hash function of `alternatives_of_path` in the BPF program.
-        let index = number.wrapping_mul(2_654_435_761) >> 20;
-        table.alternatives[index as usize] |= alternative;
+/// Adds an alternative that requires both trigrams. The BPF program sees a zero byte instead of a slash around the
+/// given path, and within the paths that the kernel walks from leaf to root.
+pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
+    let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
+    for ([first, second, third], shift) in trigrams.into_iter().zip([0, u32::BITS]) {
+        for bytes in forms(first).into_iter().flat_map(|first| forms(third).map(|third| [0, first, second, third])) {
+            // Hash function of `alternatives_of_trigram` in the BPF program.
+            let index = u32::from_le_bytes(bytes).wrapping_mul(2_654_435_761) >> 20;
+            table.alternatives[index as usize] |= u64::from(alternative) << shift;
+        }
     }
 }
 
@@ -50,11 +54,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rarest_trigram_is_selected() {
-        let text = |bytes: Option<Trigram>| bytes.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
-        assert_eq!(text(rarest(b"/etc/shadow")).as_deref(), Some("had"));
-        assert_eq!(text(rarest(b"../")).as_deref(), Some("../"));
-        assert_eq!(text(rarest(b"a/b")), None, "the only trigram spans two components");
-        assert_eq!(text(rarest(b"/")), None);
+    fn rarest_trigrams_are_selected() {
+        assert_eq!(rarest(b"/etc/shadow"), Some([*b"had", *b"dow"]));
+        assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
+        assert_eq!(rarest(b"a/b"), None, "the only trigram spans two components");
+        assert_eq!(rarest(b"/"), None);
     }
 }
