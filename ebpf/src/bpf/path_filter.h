@@ -65,7 +65,9 @@ __noinline int alternatives_of_tail(u32 trigrams)
 	*(u64 *)&tail[length] = 0;
 	found = alternatives_of_trigram(table, *(u32 *)tail << 8);
 	/* No branch except the end of the loop: the verifier would follow every combination. */
-	for (u64 at = 0; at < length; at += 4) {
+	for (u64 at = 0; at < SCANNED_BYTES_MAX; at += 4) {
+		if (at >= length)
+			break;
 #pragma unroll
 		for (int i = 0; i < 4; i++)
 			found |= alternatives_of_trigram(table, *(u32 *)&tail[at + i]);

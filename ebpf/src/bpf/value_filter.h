@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters system calls that no rule can match. A filter has alternatives, one bit each; a rule can match only if one of
+ * Filters system calls that no rule can match. A filter has alternatives, as bits; a rule can match only if one of
  * them holds. A table row for each value of a call contains the alternatives that are still possible. If none is left,
  * the call is not recorded.
  */

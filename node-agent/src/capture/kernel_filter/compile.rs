@@ -19,6 +19,9 @@ use super::trigrams;
 /// `EINPROGRESS`: the socket table treats such a connection like an established one.
 const IN_PROGRESS: usize = 115;
 
+/// Bits for the alternatives of a filter. There are fewer alternatives.
+const BITS_MAX: usize = 31;
+
 /// Number of access modes of an open; each has its own bit in the tested word.
 const ACCESS_MODES: u32 = 4;
 
@@ -28,7 +31,8 @@ const LAYERS: u64 = 0x1_8000;
 /// `O_CREAT` and the bit of `O_TMPFILE`; without one of them no file is created.
 const CREATING: u32 = 0o20_000_100;
 
-/// Builds the filter of one system call. Each alternative of the condition has one bit.
+/// Builds the filter of one system call. Each alternative of the condition has its own bits, and is possible while one
+/// of them is set.
 pub(super) struct FilterBuilder<'a> {
     call: &'a Call,
     updates_state: bool,
@@ -53,16 +57,17 @@ pub(super) fn compile(
     if filter.passes_all() || filter.passes_none() {
         return None;
     }
-    let mut builder = FilterBuilder::new(call, filter.terms().len(), updates_state(call, tracks_sockets));
+    let width = BITS_MAX / filter.terms().len();
+    let mut builder = FilterBuilder::new(call, width * filter.terms().len(), updates_state(call, tracks_sockets));
     for (at, term) in filter.terms().iter().enumerate() {
-        term.tests().iter().for_each(|test| builder.add(1 << at, test));
+        term.tests().iter().for_each(|test| builder.add(((1 << width) - 1) << (at * width), test));
     }
     builder.finish()
 }
 
 impl<'a> FilterBuilder<'a> {
-    fn new(call: &'a Call, alternatives: usize, updates_state: bool) -> Self {
-        let all = (1 << alternatives) - 1;
+    fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
+        let all = (1 << bits) - 1;
         let filter = ValueFilter {
             by_errno: [all; 160],
             by_choice: [all; 64],
@@ -231,7 +236,9 @@ impl<'a> FilterBuilder<'a> {
         }
         if let Some(trigrams) = trigrams::of_patterns(patterns) {
             self.by_path |= alternative;
-            trigrams.into_iter().for_each(|pair| trigrams::add(&mut self.paths, pair, alternative));
+            // A path passes with trigrams of two patterns that share a bit, so as few as possible do.
+            let bits = (0..BITS_MAX).map(|at| 1 << at).filter(|bit| bit & alternative != 0).cycle();
+            trigrams.into_iter().zip(bits).for_each(|(pair, bit)| trigrams::add(&mut self.paths, pair, bit));
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Detection derives filters of event types from the rules ([`tiercel_detection::kernel_filter`]). This module converts them
 //! into lookup tables for the BPF programs (`value_filter.h`, `path_filter.h`): one entry for each value of a system call, with
-//! one bit for each alternative of the condition. A system call is excluded only if it cannot match any rule and does
+//! bits for each alternative of the condition. A system call is excluded only if it cannot match any rule and does
 //! not change state that the agent tracks.
 
 mod compile;

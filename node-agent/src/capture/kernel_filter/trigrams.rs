@@ -1,5 +1,7 @@
 //! Trigrams of the path patterns in rules: a BPF program can test many patterns in one pass over a path.
 
+use std::sync::LazyLock;
+
 use tiercel_detection::kernel_filter::PathPatterns;
 use tiercel_ebpf::abi::PathTrigrams;
 
@@ -7,7 +9,12 @@ use tiercel_ebpf::abi::PathTrigrams;
 const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/share/locale/en_US.UTF-8/LC_MESSAGES/\
     /usr/local/bin/python3/site-packages/__init__.py/etc/ld.so.cache/etc/nsswitch.conf/etc/passwd/etc/group/etc/hosts\
     /proc/self/stat/proc/meminfo/sys/devices/system/cpu/sys/fs/cgroup/dev/null/dev/tty/var/lib/dpkg/info/var/cache/\
-    /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/";
+    /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/\
+    /app/config.yaml/private/archive/";
+
+/// How often each byte occurs in [`COMMON`]. It decides between trigrams that do not occur there.
+static BYTE_COUNTS: LazyLock<[usize; 256]> =
+    LazyLock::new(|| std::array::from_fn(|byte| COMMON.iter().filter(|known| usize::from(**known) == byte).count()));
 
 /// Three bytes within one path component and its slashes. BPF programs read the components from the leaf to the root,
 /// so a trigram cannot span two of them.
@@ -30,7 +37,9 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
         return None;
     }
     let candidates = text.windows(3).filter(|three| three[1] != b'/' && !three.contains(&0));
-    let frequency = |three: &&[u8]| COMMON.windows(3).filter(|known| known == three).count();
+    let count = |part: &[u8]| COMMON.windows(3).filter(|known| *known == part).count();
+    let frequency =
+        |three: &&[u8]| (count(three), three.iter().map(|byte| BYTE_COUNTS[usize::from(*byte)]).sum::<usize>());
     let first = candidates.clone().min_by_key(frequency)?;
     let second = candidates.rev().filter(|three| *three != first).min_by_key(frequency).unwrap_or(first);
     Some([first.try_into().ok()?, second.try_into().ok()?])
@@ -55,7 +64,7 @@ mod tests {
 
     #[test]
     fn rarest_trigrams_are_selected() {
-        assert_eq!(rarest(b"/etc/shadow"), Some([*b"had", *b"dow"]));
+        assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"had"]));
         assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
         assert_eq!(rarest(b"a/b"), None, "the only trigram spans two components");
         assert_eq!(rarest(b"/"), None);
