@@ -11,6 +11,8 @@ pub(crate) struct BpfObjects {
     pub(crate) links: BTreeSet<u32>,
     /// Programs that a link attaches.
     pub(crate) attached: BTreeSet<u32>,
+    /// Times that the kernel did not run a program, because it was already running on the same CPU.
+    pub(crate) skipped_runs: u64,
 }
 
 impl BpfObjects {
@@ -36,7 +38,7 @@ impl BpfObjects {
     fn add(&mut self, text: &str) {
         let id = |key: &str| {
             let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
-            value.and_then(|id| id.trim().parse().ok())
+            value.and_then(|id| id.trim().parse::<u32>().ok())
         };
         if let Some(link) = id("link_id") {
             self.links.insert(link);
@@ -45,6 +47,7 @@ impl BpfObjects {
             self.maps.insert(map);
         } else {
             self.programs.extend(id("prog_id"));
+            self.skipped_runs += id("recursion_misses").map_or(0, u64::from);
         }
     }
 }
@@ -59,13 +62,16 @@ mod tests {
         objects
             .add("pos:\t0\nlink_type:\traw_tracepoint\nlink_id:\t7\nprog_tag:\taa\nprog_id:\t3\ntp_name:\tsys_exit\n");
         objects.add("pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t3\n");
-        objects.add("pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t4\n");
+        objects.add(
+            "pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t4\nrecursion_misses:\t2\n",
+        );
         objects.add("pos:\t0\nmap_type:\t2\nmap_id:\t12\nfrozen:\t0\n");
         let expected = BpfObjects {
             programs: BTreeSet::from([3, 4]),
             maps: BTreeSet::from([12]),
             links: BTreeSet::from([7]),
             attached: BTreeSet::from([3]),
+            skipped_runs: 2,
         };
         assert_eq!(objects, expected);
     }

@@ -186,7 +186,11 @@ impl Monitor {
     pub(super) fn check(&mut self, now: Timestamp, context: &OutputContext) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.log.expire(now, context));
-        self.programs.update_own_objects(&BpfObjects::read()?)?;
+        let objects = BpfObjects::read()?;
+        self.programs.update_own_objects(&objects)?;
+        let description =
+            "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
+        counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);
         let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
             alerts.push(drop_alert(dropped - self.dropped, "events", now, context));
