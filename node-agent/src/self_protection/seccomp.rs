@@ -20,7 +20,7 @@ const ALLOWED: &[i64] = &[
     libc::SYS_linkat, libc::SYS_unlinkat, libc::SYS_fchmod, libc::SYS_fchmodat, libc::SYS_utimensat,
     libc::SYS_ftruncate, libc::SYS_fallocate, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_copy_file_range,
     libc::SYS_name_to_handle_at, libc::SYS_inotify_init1, libc::SYS_inotify_add_watch, libc::SYS_inotify_rm_watch,
-    libc::SYS_fanotify_mark,
+    libc::SYS_fanotify_mark, libc::SYS_getxattr, libc::SYS_renameat, libc::SYS_fadvise64,
     // Sockets.
     libc::SYS_socket, libc::SYS_socketpair, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_accept,
     libc::SYS_accept4, libc::SYS_shutdown, libc::SYS_getsockname, libc::SYS_getpeername, libc::SYS_getsockopt,
@@ -46,13 +46,13 @@ const ALLOWED: &[i64] = &[
     libc::SYS_bpf,
 ];
 
-/// Older forms of these calls.
+/// Older forms of these calls, which arm64 does not have.
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const LEGACY: &[i64] = &[
     libc::SYS_open, libc::SYS_dup2, libc::SYS_stat, libc::SYS_lstat, libc::SYS_access, libc::SYS_readlink,
-    libc::SYS_mkdir, libc::SYS_rmdir, libc::SYS_rename, libc::SYS_renameat, libc::SYS_link, libc::SYS_unlink,
-    libc::SYS_chmod, libc::SYS_fadvise64, libc::SYS_poll, libc::SYS_epoll_wait, libc::SYS_time,
+    libc::SYS_mkdir, libc::SYS_rmdir, libc::SYS_rename, libc::SYS_link, libc::SYS_unlink, libc::SYS_chmod,
+    libc::SYS_poll, libc::SYS_epoll_wait, libc::SYS_time,
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
