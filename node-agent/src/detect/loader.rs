@@ -155,7 +155,11 @@ impl RuleLoader {
 
     /// Returns all files in the order of loading.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
-        self.base_files().into_iter().map(Ok).chain(rules::read_each(&self.config.files)).collect()
+        self.base_files()
+            .into_iter()
+            .map(Ok)
+            .chain(rules::read_each(&self.config.files, rules::open_without_blocking))
+            .collect()
     }
 
     /// Returns the files that are loaded before the configured ones. They are not saved.

@@ -70,12 +70,15 @@ fn changes(loader: &mut RuleLoader) -> String {
 
 #[test]
 fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
+    const ALL: &str = "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
     for (damage, expected) in [
         ("echo '   x: [' >>a.yaml", "a.yaml=previous_version b.yaml=previous_version"),
         ("sed -i s/proc.name/proc.nmae/ a.yaml", "a.yaml=previous_version"),
         (r"printf '\377' >>b.yaml", "b.yaml=previous_version"),
         ("rm a.yaml", "b.yaml=previous_version"),
-        ("rm -r ../rules", "rules=previous_version a.yaml=previous_version b.yaml=previous_version"),
+        ("rm -r ../rules", ALL),
+        ("cd ..; rm -r rules; mkfifo rules", ALL),
+        ("cd ..; rm -r rules; ln -s /dev/zero rules", ALL),
     ] {
         let node = Node::new();
         let mut running = node.start();

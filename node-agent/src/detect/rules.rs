@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io;
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -145,12 +146,18 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    read_each(paths).into_iter().collect()
+    read_each(paths, |path| fs::File::open(path)).into_iter().collect()
 }
 
 /// Reads files as [`read`] does, but continues after an error.
-pub(super) fn read_each(paths: &[PathBuf]) -> Vec<Result<RuleFile, ReadError>> {
-    let read_file = |file: &PathBuf| Ok(RuleFile { name: file.display().to_string(), text: read_text(file)? });
+pub(super) fn read_each(
+    paths: &[PathBuf],
+    open: fn(&Path) -> io::Result<fs::File>,
+) -> Vec<Result<RuleFile, ReadError>> {
+    let read_file = |file: &PathBuf| {
+        let text = open(file).and_then(read_text).map_err(|source| ReadError { path: file.clone(), source })?;
+        Ok(RuleFile { name: file.display().to_string(), text })
+    };
     let read_path = |path: &PathBuf| match expand(path) {
         Ok(files) => files.iter().map(read_file).collect(),
         Err(error) => vec![Err(error)],
@@ -191,14 +198,22 @@ fn expand(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
     Ok(files)
 }
 
-fn read_text(path: &Path) -> Result<String, ReadError> {
-    let failed = |source| ReadError { path: path.to_owned(), source };
-    let bytes = fs::metadata(path).map_err(failed)?.len();
-    if bytes > FILE_BYTES_MAX {
-        let message = format!("the file has {bytes} bytes, the limit is {FILE_BYTES_MAX}");
-        return Err(failed(io::Error::new(io::ErrorKind::FileTooLarge, message)));
+/// Opens a file for the daemon. A named pipe or a terminal in its place would block all later reloads.
+pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
+    let file = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?;
+    if file.metadata()?.file_type().is_fifo() { Err(io::Error::other("it is a pipe; use a file")) } else { Ok(file) }
+}
+
+/// Devices and files in /proc have more content than their size says.
+fn read_text(file: fs::File) -> io::Result<String> {
+    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, format!("the file exceeds {FILE_BYTES_MAX} bytes"));
+    let size = file.metadata()?.len();
+    if size > FILE_BYTES_MAX {
+        return Err(too_large());
     }
-    fs::read_to_string(path).map_err(failed)
+    let mut text = String::with_capacity(size.try_into().unwrap_or(0));
+    let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if read as u64 > FILE_BYTES_MAX { Err(too_large()) } else { Ok(text) }
 }
 
 /// Returns the SHA-256 in hexadecimal.
