@@ -111,6 +111,16 @@ impl Accounts {
         self.find(scope, AccountId::Group(id)).unwrap_or_else(|| Arc::new(without_entry(id, "")))
     }
 
+    /// Returns the name for an argument of a system call. It starts no lookup, because any user can pass any ID.
+    pub(super) fn known_name(&self, scope: &AccountScope, account: AccountId) -> Text {
+        let found = match scope {
+            AccountScope::Host => self.host.get(account).or_else(|| self.name_service?.find_known(account)),
+            AccountScope::Container { .. } => self.find(scope, account),
+        };
+        let (AccountId::User(id) | AccountId::Group(id)) = account;
+        found.map_or_else(|| without_entry(id, "").name, |user| user.name.clone())
+    }
+
     /// Returns an entry. An ID that is missing in the files of the host is requested from its name service. In a container,
     /// an ID does not mean the same as on the host.
     pub(super) fn find(&self, scope: &AccountScope, account: AccountId) -> Option<Arc<User>> {

@@ -14,6 +14,7 @@ use super::host::{
     AccountTables, ContainerCandidate, Host, HostChange, RunningProcess, RunningProcesses, RuntimeContainer,
     ScannedProcess, Snapshot,
 };
+use super::lookup::LookupBudget;
 use super::name_service::NameService;
 use super::{process::ticks_of, scan};
 use crate::capture::{NamedFile, ProcessIter, host_namespaces, host_path, host_proc, host_root_of, named_files};
@@ -29,6 +30,10 @@ const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 /// The same limit for containers, which control the content of these files.
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
+/// Parsing this much of these files counts as one lookup, so that a container cannot keep detection busy with them. The
+/// files of usual images are smaller, and always parsed.
+const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
+
 /// The running host.
 #[derive(Debug, Default)]
 pub struct LinuxHost {
@@ -37,6 +42,7 @@ pub struct LinuxHost {
     without_environments: bool,
     runtimes: Option<Lookups>,
     process_iter: Option<ProcessIter>,
+    account_lookups: LookupBudget,
 }
 
 impl LinuxHost {
@@ -105,7 +111,7 @@ impl Host for LinuxHost {
     }
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
-        read_accounts(&host_proc().join(format!("{pid}/root")), CONTAINER_ACCOUNT_BYTES_MAX)
+        container_accounts(&host_proc().join(format!("{pid}/root")), &mut self.account_lookups, boot_ns())
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
@@ -165,19 +171,31 @@ fn accounts_changed() -> Option<[SystemTime; 2]> {
 }
 
 fn host_accounts() -> Option<AccountTables> {
-    read_accounts(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX)
+    read_accounts(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX).as_ref().map(parse_accounts)
 }
 
-fn read_accounts(root: &Path, bytes_max: u64) -> Option<AccountTables> {
+fn container_accounts(root: &Path, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
+    let files = read_accounts(root, CONTAINER_ACCOUNT_BYTES_MAX)?;
+    let lookups = files.iter().map(Vec::len).sum::<usize>() / ACCOUNT_BYTES_PER_LOOKUP;
+    (0..lookups).all(|_| budget.try_take(now_ns)).then(|| parse_accounts(&files))
+}
+
+fn parse_accounts(files: &[Vec<u8>; 2]) -> AccountTables {
+    let [passwd, group] = files.each_ref().map(|bytes| String::from_utf8_lossy(bytes));
+    AccountTables { users: parse_passwd(&passwd), groups: parse_group(&group) }
+}
+
+/// Returns the content of `/etc/passwd` and `/etc/group`.
+fn read_accounts(root: &Path, bytes_max: u64) -> Option<[Vec<u8>; 2]> {
     let root = fs::File::open(root).ok()?;
     let passwd = read_in_root(&root, "etc/passwd", bytes_max)?;
     let group = read_in_root(&root, "etc/group", bytes_max).unwrap_or_default();
-    Some(AccountTables { users: parse_passwd(&passwd), groups: parse_group(&group) })
+    Some([passwd, group])
 }
 
 /// A container controls the content of this directory. So links are resolved within its root, only regular files are
 /// read, and the size is limited.
-fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
+fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
     let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
     let file = fs::File::from(file);
@@ -186,7 +204,7 @@ fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
     }
     let mut bytes = Vec::new();
     file.take(bytes_max).read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    Some(bytes)
 }
 
 #[cfg(test)]
@@ -204,9 +222,19 @@ mod tests {
         fs::write(root.path().join("data/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
         std::os::unix::fs::symlink("/data/passwd", etc.join("passwd")).unwrap();
         std::os::unix::fs::symlink("/etc/hostname", etc.join("group")).unwrap();
-        let accounts = read_accounts(root.path(), CONTAINER_ACCOUNT_BYTES_MAX).unwrap();
+        let accounts = container_accounts(root.path(), &mut LookupBudget::default(), 0).unwrap();
         assert_eq!(accounts.users.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["app"]);
         assert_eq!(accounts.groups, []);
+    }
+
+    #[test]
+    fn only_large_account_files_are_rate_limited() {
+        let (root, mut budget) = (tempfile::tempdir().unwrap(), LookupBudget::default());
+        fs::create_dir(root.path().join("etc")).unwrap();
+        for (lines, expected) in [(20_000, 6), (100, 50)] {
+            fs::write(root.path().join("etc/passwd"), "a:x:7:7::/:\n".repeat(lines)).unwrap();
+            assert_eq!((0..50).filter_map(|_| container_accounts(root.path(), &mut budget, 0)).count(), expected);
+        }
     }
 
     #[test]

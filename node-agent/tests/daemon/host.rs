@@ -65,6 +65,41 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
 }
 
 #[test]
+fn ids_in_failed_calls_are_not_looked_up() {
+    if !can_capture() {
+        return;
+    }
+    let mut shell = Shell::start();
+    let agent = Agent::start_in(with_rules(), shell.process.id(), PATIENT);
+    // Lookups are answered in their order, so all earlier ones are counted when this alert arrives.
+    let mut lookups_after = |commands: &str, number| {
+        shell.run(&format!("{commands}; setpriv --reuid 6123{number} /bin/true names"));
+        agent.nth_alert("Names", number);
+        agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}")
+    };
+    let before = lookups_after(":", 1);
+    let after = lookups_after("setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'", 2);
+    agent.nth_alert("Argument", 100);
+    assert!((1..100).contains(&(after - before)), "{before} lookups, then {after}");
+}
+
+#[test]
+fn seccomp_filter_permits_reading_the_type_of_a_socket() {
+    if !can_capture() {
+        return;
+    }
+    let (mut shell, folder) = (Shell::start(), with_rules());
+    let types = rule("Types", "evt.type = openat and fd.name = /dev/full", "<%fd.types[5]>");
+    fs::write(folder.path().join("rules.d/types.yaml"), types).unwrap();
+    let agent = Agent::start_in(folder, shell.process.id(), "");
+    assert_eq!(agent.metric("tiercel_agent_seccomp_active"), 1);
+    // The process ends with the input of the shell.
+    writeln!(shell.process.stdin.as_mut().unwrap(), "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'")
+        .unwrap();
+    check_names(&agent, "Types", 1, "ipv4");
+}
+
+#[test]
 fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     if !can_capture() {
         return;

@@ -81,7 +81,7 @@ impl Enricher {
     }
 }
 
-/// Returns the IDs without a name in the process and in the parameters.
+/// Returns the IDs without a name in the process, and in the parameters unless the call has failed.
 fn unnamed(event: &Event) -> impl Iterator<Item = AccountId> {
     let user = |id, name: &str| is_unnamed(id, name).then_some(AccountId::User(id));
     let group = |id, name: &str| is_unnamed(id, name).then_some(AccountId::Group(id));
@@ -91,8 +91,9 @@ fn unnamed(event: &Event) -> impl Iterator<Item = AccountId> {
         user(process.login_user.id, &process.login_user.name),
         group(process.group.id, &process.group.name),
     ];
+    let parameters = if event.result.is_some_and(|result| result < 0) { &[] } else { &event.parameters[..] };
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other values are no accounts")]
-    let of_parameters = event.parameters.iter().map(move |parameter| match &parameter.value {
+    let of_parameters = parameters.iter().map(move |parameter| match &parameter.value {
         ParameterValue::Uid { id, name: Some(name) } => user(*id, name),
         ParameterValue::Gid { id, name: Some(name) } => group(*id, name),
         _ => None,

@@ -85,6 +85,12 @@ impl NameService {
         None
     }
 
+    /// Returns an account as [`Self::find`] does, but requests no new ID.
+    pub(super) fn find_known(&self, id: AccountId) -> Option<Arc<User>> {
+        let is_known = self.entries().contains_key(&id);
+        is_known.then(|| self.find(id))?
+    }
+
     /// Returns whether the first answer for this ID is pending.
     pub(super) fn is_pending(&self, id: AccountId) -> bool {
         self.entries().get(&id).is_some_and(|entry| !entry.has_answer)

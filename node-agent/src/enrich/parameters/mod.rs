@@ -31,6 +31,7 @@ pub(super) use path::path_call;
 pub(super) use path_change::path_change;
 pub(super) use scalar::scalar;
 
+use super::account_files::AccountId;
 use super::accounts::{AccountScope, Accounts};
 use super::file_identity::FileIdentities;
 use super::host::Host;
@@ -83,12 +84,12 @@ pub(super) struct Built {
 
 impl ParameterContext<'_> {
     fn user(&self, name: &'static str, id: u32) -> Parameter {
-        let known = (id != u32::MAX).then(|| self.accounts.user(&self.scope, id).name.clone());
+        let known = (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::User(id)));
         parameter(name, ParameterValue::Uid { id, name: known })
     }
 
     fn group(&self, name: &'static str, id: u32) -> Parameter {
-        let known = (id != u32::MAX).then(|| self.accounts.group(&self.scope, id).name.clone());
+        let known = (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::Group(id)));
         parameter(name, ParameterValue::Gid { id, name: known })
     }
 
