@@ -22,6 +22,8 @@ const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct Queued {
     pub(super) alert: Arc<Alert>,
     pub(super) lane: Lane,
+    /// When the first attempt to deliver it failed.
+    pub(super) failed_at: Option<Instant>,
     number: u64,
     at: Instant,
 }
@@ -49,7 +51,8 @@ impl Queue {
             return false;
         }
         state.pushed += 1;
-        let queued = Queued { alert: Arc::clone(alert), lane, number: state.pushed, at: Instant::now() };
+        let queued =
+            Queued { alert: Arc::clone(alert), lane, failed_at: None, number: state.pushed, at: Instant::now() };
         state.lane(lane).push_back(queued);
         self.changed.notify_one();
         true
@@ -65,6 +68,16 @@ impl Queue {
             }
             self.changed.notified().await;
         }
+    }
+
+    /// Returns an alert to the head of its lane.
+    pub(super) fn put_back(&self, queued: Queued) {
+        self.lock().lane(queued.lane).push_front(queued);
+    }
+
+    /// Returns whether a more urgent lane has an alert.
+    pub(super) fn has_alerts_above(&self, lane: Lane) -> bool {
+        self.lock().lanes[..lane.index()].iter().any(|alerts| !alerts.is_empty())
     }
 
     pub(super) fn is_full(&self, lane: Lane) -> bool {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::unistd::geteuid;
 use tracing::info;
 
 use super::worker::{Failure, LineWriter};
@@ -90,8 +91,8 @@ impl LineWriter for LogFile {
 impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
         // Opening a named pipe would block until it has a reader. Only writes may block.
-        let file =
-            OpenOptions::new().create(true).append(true).mode(FILE_MODE).custom_flags(libc::O_NONBLOCK).open(path)?;
+        let flags = libc::O_NONBLOCK | link_flags(path)?;
+        let file = OpenOptions::new().create(true).append(true).mode(FILE_MODE).custom_flags(flags).open(path)?;
         fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
         let identity = identity(&file.metadata()?);
         Ok(Self { identity, resolved: resolved(&file), lines: Lines { writer: file, is_torn: false } })
@@ -102,6 +103,16 @@ impl OpenFile {
         let file = &self.lines.writer;
         let is_lost = file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() > 0);
         is_lost && resolved(file) == Path::new(&format!("{} (deleted)", self.resolved.display()))
+    }
+}
+
+/// Returns the flags with which `open` follows only links of root and of the agent's user. Otherwise whoever can write to the
+/// directory could append their command lines to any file.
+fn link_flags(path: &Path) -> io::Result<i32> {
+    match fs::symlink_metadata(path).ok().filter(fs::Metadata::is_symlink).map(|link| link.uid()) {
+        None => Ok(libc::O_NOFOLLOW),
+        Some(owner) if owner == 0 || owner == geteuid().as_raw() => Ok(0),
+        Some(owner) => Err(io::Error::other(format!("it is a symbolic link of user {owner}; remove the link"))),
     }
 }
 
@@ -133,6 +144,18 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn link_of_another_user_is_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("alerts.log");
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        assert!(OpenFile::new(&link).is_ok());
+        if std::os::unix::fs::lchown(&link, Some(4_711), None).is_err() {
+            return println!("SKIPPED: needs root");
+        }
+        assert!(OpenFile::new(&link).is_err_and(|error| error.to_string().contains("user 4711")));
     }
 
     #[tokio::test]

@@ -157,7 +157,7 @@ impl<W: LineWriter> Delivery<W> {
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
                 Ok(Some(queued)) => {
-                    if self.deliver(&format(&queued.alert), &queued).await.is_break() {
+                    if self.deliver(&format(&queued.alert), queued).await.is_break() {
                         let (output, alerts) = (self.stats.output(), self.shared.queue.len() + 1);
                         return warn!(output, alerts, "dropped alerts that could not be written before shutdown");
                     }
@@ -174,9 +174,9 @@ impl<W: LineWriter> Delivery<W> {
         }
     }
 
-    /// Delivers or drops one line. Breaks if no further line can be delivered.
-    async fn deliver(&mut self, line: &str, queued: &Queued) -> ControlFlow<()> {
-        let started = Instant::now();
+    /// Delivers or drops one line, or puts it back if it fails while a more urgent one waits. Breaks if no further line can
+    /// be delivered.
+    async fn deliver(&mut self, line: &str, mut queued: Queued) -> ControlFlow<()> {
         let mut retry_delay = RETRY_DELAY_MIN;
         let reason = loop {
             let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
@@ -186,11 +186,16 @@ impl<W: LineWriter> Delivery<W> {
                 Err(Failure::Retryable { .. }) if is_last_attempt => return ControlFlow::Break(()),
                 Err(Failure::Retryable { delay, .. }) => delay.max(retry_delay),
             };
-            let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), started.elapsed());
+            let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
+            let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
             // The next line waits as well, because the delay protects the destination.
             tokio::time::sleep(delay).await;
             if let Some(reason) = drop_reason {
                 break reason;
+            }
+            if self.shared.queue.has_alerts_above(queued.lane) {
+                self.shared.queue.put_back(queued);
+                return ControlFlow::Continue(());
             }
             if !W::IS_LOCAL {
                 retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
@@ -282,6 +287,30 @@ mod tests {
         threads.remove(0).join().unwrap();
         assert_eq!(accepted.load(Ordering::Relaxed), LANE_ALERTS_MAX);
         assert_eq!(counters.completed(), LANE_ALERTS_MAX as u64 + 1);
+    }
+
+    /// Rejects the line `invalid` until it has accepted another one, and reports each attempt.
+    struct Recovering(bool, SyncSender<String>);
+
+    impl LineWriter for Recovering {
+        async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
+            self.0 |= line != "invalid";
+            self.1.send(format!("{line} {}", if self.0 { "accepted" } else { "rejected" })).unwrap();
+            if self.0 { Ok(()) } else { Err(io::Error::other("rejected").into()) }
+        }
+    }
+
+    #[test]
+    fn failing_alert_does_not_block_a_more_urgent_one() {
+        let (attempts, attempted) = sync_channel(0);
+        let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
+        let writer = Recovering(false, attempts);
+        let worker = Worker::start(writer, |alert| alert.output.to_string(), stats, &mut Vec::new()).unwrap();
+        worker.push(&Arc::new(alert("invalid")), Lane::Rest);
+        assert_eq!(attempted.recv().unwrap(), "invalid rejected");
+        worker.push(&Arc::new(alert("urgent")), Lane::Critical);
+        let accepted: Vec<_> = attempted.iter().take(5).filter(|line| line.ends_with("accepted")).take(2).collect();
+        assert_eq!(accepted, ["urgent accepted", "invalid accepted"]);
     }
 
     #[test]
