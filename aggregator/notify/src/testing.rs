@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -78,9 +78,9 @@ pub(crate) async fn get(url: String) -> Result<String, RequestError> {
     read_text(client.send(client.get(url.parse().unwrap())).await?).await
 }
 
-/// Returns a port that no other program uses.
+/// Reserves a port, so that no other test gets it while a server starts or restarts.
 pub(crate) fn free_port() -> u16 {
-    TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
+    tiercel_ports::free_address().unwrap().port()
 }
 
 /// Builds a receiver with the name `test` from the example of its kind, with further lines. Its secrets are files with their

@@ -46,21 +46,22 @@ async fn alerts_are_confirmed_by_the_broker() {
     let epmd_options = ["-port", &epmd_port.to_string(), "-address", "127.0.0.1"];
     let _epmd = Server::start("epmd", epmd_options, epmd_port).unwrap();
     let server = start(directory, port, epmd_port).unwrap();
+    // The broker loads its code for the first connection, and the archive has a time limit.
+    let (_connection, channel) = open_channel(port).await;
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("check username, password_file"), "{error}");
     std::fs::write(&password_file, "guest").unwrap();
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no queue receives a message"), "{error}");
 
-    let (_connection, channel) = open_channel(port).await;
     channel.queue_declare(QueueDeclareArguments::durable_client_named("falco")).await.unwrap();
     store(&*archive, 1..=1_000).await.unwrap();
     drop(server);
     store(&*archive, [1_001]).await.unwrap_err();
 
     let _server = start(directory, port, epmd_port).unwrap();
-    store(&*archive, [1_001]).await.unwrap();
     let (_connection, channel) = open_channel(port).await;
+    store(&*archive, [1_001]).await.unwrap();
     for sequence in 1..=1_001 {
         let message = channel.basic_get(BasicGetArguments::new("falco").no_ack(true).finish()).await.unwrap();
         let (_, properties, _) = message.unwrap();
