@@ -177,6 +177,7 @@ pub(super) async fn doctor(api: web::Data<Api>) -> Result<web::Json<tiercel_rest
                 log_write_trend_us: peer_info.disk_trend.iter().map(|hour| hour.write_us).collect(),
                 disk_used_percent: peer_info.disk_trend.last().map(|hour| hour.used_percent),
                 disk_used_trend_percent: peer_info.disk_trend.iter().map(|hour| hour.used_percent).collect(),
+                agents: peer_info.agents,
                 ..node
             },
             Err(error) => NodeHealth { error: Some(error.to_string()), ..node },

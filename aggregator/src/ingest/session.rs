@@ -78,7 +78,7 @@ impl Session {
 
     /// Serves the stream until the agent closes it or the node stops. Submitted batches are answered first.
     pub(super) async fn run(mut self, requests: Requests, stop: CancellationToken) {
-        add(&self.submitter.counts.streams, 1);
+        add(self.submitter.cluster.connected_agents(), 1);
         let bundles = BundleSync {
             cluster: self.submitter.cluster.clone(),
             agent: self.node.clone(),
@@ -87,7 +87,7 @@ impl Session {
         };
         tokio::spawn(bundles.run(self.bundle_status.subscribe()));
         let end = self.serve(requests, stop).await;
-        self.submitter.counts.streams.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+        self.submitter.cluster.connected_agents().fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
         match end {
             Ok(()) => info!(agent = &*self.node, "agent disconnected"),
             Err(status) => {

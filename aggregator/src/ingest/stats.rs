@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Counters of this process. Unlike the replicated counters they start at 0.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    pub(super) streams: AtomicU64,
     pub(super) batches: AtomicU64,
     pub(super) proposals: AtomicU64,
     pub(super) proposed_items: AtomicU64,
@@ -49,7 +48,7 @@ impl Counts {
     pub(super) fn stats(&self) -> IngestStats {
         let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
         IngestStats {
-            streams: get(&self.streams),
+            streams: 0,
             batches: get(&self.batches),
             proposals: get(&self.proposals),
             proposed_items: get(&self.proposed_items),

@@ -56,6 +56,7 @@ impl AlertSubmitter {
     /// Returns the statistics of this process.
     pub fn stats(&self) -> IngestStats {
         IngestStats {
+            streams: self.cluster.connected_agents().load(std::sync::atomic::Ordering::Relaxed),
             heartbeats_dropped: self.heartbeats.dropped(),
             replaced_hostnames: self.parser.replaced_hostnames(),
             no_quorum_notifications: self.no_quorum.delivered(),

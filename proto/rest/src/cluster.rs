@@ -125,6 +125,8 @@ pub struct NodeHealth {
     pub disk_used_percent: Option<u64>,
     /// The same at the end of each of the last 24 hours, oldest first.
     pub disk_used_trend_percent: Vec<u64>,
+    /// Number of agents that are connected to it.
+    pub agents: Option<u64>,
     /// Reason why it did not respond.
     pub error: Option<String>,
 }

@@ -7,7 +7,7 @@ pub(crate) mod status;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -59,6 +59,7 @@ pub(crate) struct Inner {
     pub(crate) data: PathBuf,
     pub(crate) disk_trend: Arc<DiskTrend>,
     pub(crate) counts: Arc<Counts>,
+    connected_agents: AtomicU64,
     /// Members from `cluster.members`.
     pub(crate) founders: BTreeMap<NodeId, Member>,
     /// Whether this node may bootstrap a cluster.
@@ -118,6 +119,7 @@ impl Cluster {
             data: config.data.clone(),
             disk_trend: Arc::default(),
             counts,
+            connected_agents: AtomicU64::new(0),
             founders: config.members.clone(),
             may_bootstrap: config.bootstrap,
             peer_statuses: PeerStatuses::default(),
@@ -160,6 +162,11 @@ impl Cluster {
         self.inner.peer_statuses.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
 
+    /// Returns the number of agents that are connected to this node. Ingest updates it, and other members request it.
+    pub fn connected_agents(&self) -> &AtomicU64 {
+        &self.inner.connected_agents
+    }
+
     /// Describes this node, and states whether the requesting node is a member.
     pub(crate) fn peer_info(&self, request: &PeerInfoRequest) -> PeerInfo {
         let metrics = self.inner.raft.metrics().borrow().clone();
@@ -199,6 +206,7 @@ impl Cluster {
             applied_index: metrics.last_applied.map(|id| id.index),
             fsync: FsyncTimes::from(&self.inner.log.writes()),
             disk_trend: self.inner.disk_trend.hours(),
+            agents: Some(self.connected_agents().load(Ordering::Relaxed)),
             checksums: divergence.checksums(),
             quarantine: divergence.quarantine_reason().map(str::to_owned),
             backups: self.own_backups(),

@@ -60,6 +60,9 @@ pub struct PeerInfo {
     /// The disk in each of the last hours, oldest first.
     #[serde(default)]
     pub disk_trend: Vec<DiskHour>,
+    /// Agents that are connected to the node; `None` if its release does not report them.
+    #[serde(default)]
+    pub agents: Option<u64>,
     /// The most recent checksums of the state.
     #[serde(default)]
     pub checksums: Vec<StateChecksum>,
