@@ -81,6 +81,17 @@ export function moment(time: string, now = Date.now()): string {
   return `${parts(time, { day: "numeric", month: "short" })} ${hourMinute(time)}`;
 }
 
+/** `2026-11-24T02:18`: the value of an input for date and time, in the time zone that is shown. */
+export function toInputTime(time: number): string {
+  const offset = isUtc.value ? 0 : new Date(time).getTimezoneOffset() * MINUTE;
+  return new Date(time - offset).toISOString().slice(0, 16);
+}
+
+/** The inverse of `toInputTime`; `NaN` for an incomplete value. */
+export function fromInputTime(value: string): number {
+  return Date.parse(isUtc.value ? `${value}Z` : value);
+}
+
 /** Name of the time zone: `Berlin`, `UTC`. */
 export function zoneName(): string {
   const zone = isUtc.value ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone;

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
-import type { Alert, Finding, Process, RuleDetails } from "../src/api/types";
-import { railsOf } from "../src/components/process-tree";
+import type { Agent, Alert, Finding, Process, RuleDetails } from "../src/api/types";
+import { labelOf, railsOf } from "../src/components/process-tree";
+import { eventRate } from "../src/pages/agents/state";
 import { Lines } from "../src/pages/live/lines";
 import { groupFindings } from "../src/pages/overview/open-findings";
 import { suggest, toYaml } from "../src/pages/rules/exception";
@@ -37,6 +38,20 @@ test("duplicates increase the count of their first line of the minute", () => {
 test("lines of a process tree continue to the next sibling", () => {
   const processes = [null, 0, 1, 0].map((parent) => ({ parent }) as Process);
   expect(railsOf({ processes, alerted: 0, complete: true })).toEqual([[], [true], [true, false], [false]]);
+});
+
+test.each([
+  ["Sensitive file read by unexpected program", "Sensitive file read"],
+  ["File opened by handle in a container", "File opened by handle"],
+  ["Terminal shell in container", "Terminal shell"],
+  ["Program run from anonymous memory", "Program run from anonymous memory"],
+])("the label of %s is %s", (rule, label) => expect(labelOf(rule)).toBe(label));
+
+test("only connected agents count for the event rate", () => {
+  const agent = (state: string, events_per_second: number | null) => ({ state, events_per_second }) as Agent;
+  const without = [agent("offline", 900), agent("connected", null)];
+  expect(eventRate(without)).toBeNull();
+  expect(eventRate([...without, agent("connected", 7), agent("connected", 5)])).toBe(12);
 });
 
 test("an exception matches what benign findings have in common and others lack", () => {

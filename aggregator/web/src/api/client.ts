@@ -48,10 +48,14 @@ export async function change<T>(what: string, method: string, path: string, body
     revision.value++;
     return response ?? ({} as T);
   } catch (error) {
-    const reason = error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
-    changeError.value = `Failed to ${what}: ${reason}`;
+    changeError.value = `Failed to ${what}: ${reasonOf(error)}`;
     return null;
   }
+}
+
+/** Returns why a request failed, and what to do. */
+export function reasonOf(error: unknown): string {
+  return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
 export const get = <T>(path: string, abort?: AbortSignal) => request<T>("GET", path, undefined, abort);

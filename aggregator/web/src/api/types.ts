@@ -10,6 +10,7 @@ export type AlertNotification = Schemas["AlertNotification"];
 export type AlertNotifications = Schemas["AlertNotifications"];
 export type Alerts = Schemas["Alerts"];
 export type AuditLog = Schemas["AuditLog"];
+export type ClusterChange = Schemas["Response"];
 export type ConditionCheck = Schemas["ConditionCheck"];
 export type ConditionError = Schemas["ConditionError"];
 export type ConfigVersions = Schemas["ConfigVersions"];

@@ -19,6 +19,11 @@ export function railsOf({ processes }: Tree): boolean[][] {
   return rails;
 }
 
+/** Returns the name of a rule without who did it and where, which the tree and its alert show. */
+export function labelOf(rule: string): string {
+  return rule.replace(/ (by (an?|unexpected) .*|(in|from) (a )?container)$/i, "");
+}
+
 export function ProcessTree({ tree, isFull }: { tree: Tree; isFull: boolean }) {
   const rails = railsOf(tree);
   const { processes } = tree;
@@ -53,12 +58,13 @@ export function ProcessTree({ tree, isFull }: { tree: Tree; isFull: boolean }) {
                 key={alert.id}
                 class={priorityClass(alert.priority)}
                 href={href(`/alerts/${alert.id}`)}
+                title={visible(alert.rule)}
                 onClick={(event) => {
                   event.preventDefault();
                   setParams({ open: alert.id });
                 }}
               >
-                {visible(alert.rule)}
+                {visible(labelOf(alert.rule))}
               </a>
             ))}
             <span class="pid">

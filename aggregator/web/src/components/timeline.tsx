@@ -32,6 +32,12 @@ export function layersOf(histogram: Histogram): Layer[] {
   });
 }
 
+/** Returns the alerts of all priorities in each step. */
+export function totalsOf(histogram: Histogram): number[] {
+  const series = Object.values(histogram.alerts);
+  return series[0]?.map((_, step) => series.reduce((sum, counts) => sum + (counts[step] ?? 0), 0)) ?? [];
+}
+
 interface Props {
   histogram: Histogram;
   height: number;

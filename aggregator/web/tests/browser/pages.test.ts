@@ -176,6 +176,67 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   await admin.context().close();
 });
 
+test("a silence ends at a chosen local time, and links to its last match", async () => {
+  const tokyo = await openPage(browser, 0, {
+    storageState: await page.context().storageState(),
+    timezoneId: "Asia/Tokyo",
+  });
+  const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
+  await tokyo.goto("/silences?new=proc.name+%3D+nmap&comment=Inventory");
+  await tokyo.getByRole("button", { name: "Until…" }).click();
+  await tokyo.getByLabel("End (Tokyo)").fill(`${day}T18:30`);
+  await tokyo.getByText(/expires \w+ 18:30/).waitFor();
+  await takePictures(tokyo, "silence-until");
+  await tokyo.getByRole("button", { name: "Create silence" }).click();
+  const row = tokyo.getByRole("row", { name: /Inventory/ });
+  await row.getByTitle(`${day}T09:30:00`).waitFor();
+  await row.getByText("never").waitFor();
+  await sendAlerts(DAY_ALERTS.filter(({ fields }) => fields["proc.name"] === "nmap"));
+  const silenced = async () => (await tokyo.request.get("/api/v1/alerts?condition=outcome+%3D+silenced")).text();
+  await expect.poll(silenced, { timeout: 20_000 }).toContain("nmap");
+  await tokyo.reload();
+  await row.getByRole("link", { name: /ago/ }).click();
+  await tokyo.getByRole("heading", { name: "Network reconnaissance tool started" }).waitFor();
+  await tokyo.context().close();
+});
+
+test("agents have a trend and are exported", async () => {
+  await page.goto("/agents/web-1");
+  await page.getByRole("img", { name: /^[1-9]\d* alerts/ }).waitFor();
+  await takePictures(page, "agent");
+  const download = page.waitForEvent("download");
+  await page.getByRole("link", { name: "Export" }).click();
+  expect(JSON.parse(readFileSync(await (await download).path(), "utf8")).agents).toMatchObject([{ name: "web-1" }]);
+});
+
+test("an admin sees the agents of each node, and adds a node", async () => {
+  const admin = await openPage(browser);
+  await logIn(admin, "operator");
+  await admin.getByRole("link", { name: "Cluster", exact: true }).click();
+  await admin.getByRole("button", { name: "Add node" }).click();
+  expect((await admin.locator("td:nth-last-child(2)").allInnerTexts()).sort()).toEqual(["0", "0", "1"]);
+  await admin.getByLabel("Name in its certificate").fill(await admin.locator("td").first().innerText());
+  await admin.getByLabel("Address for other nodes").fill("127.0.0.1:1");
+  await admin.getByLabel("Address for agents").fill("127.0.0.1:2");
+  await admin.keyboard.press("Enter");
+  await admin.getByRole("dialog").getByText("already has this name").waitFor();
+  expect(await violations(admin)).toEqual([]);
+  await takePictures(admin, "add-node");
+  await admin.getByLabel("Name in its certificate").fill("aggregator-4");
+  await admin.keyboard.press("Enter");
+  await admin.getByText("shown only once").waitFor();
+  await admin.getByRole("button", { name: "Close" }).click();
+  await admin.getByRole("row", { name: /aggregator-4 joining/ }).waitFor();
+  await admin.context().close();
+});
+
+async function takePictures(window: Page, name: string): Promise<void> {
+  await window.setViewportSize(PHONE);
+  await takePicture(window, `${name}-phone`);
+  await window.setViewportSize(DESKTOP);
+  await takePicture(window, `${name}-light`);
+}
+
 const PATHS = ["", "alerts", "live", "silences", "agents", "receivers", "rules", "cluster", "audit", "admin"];
 
 test.each(PATHS)("/%s is accessible", async (path) => {

@@ -4,6 +4,7 @@ import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { session } from "../../api/session";
 import type { PasswordLink, Token, TokenAdded, Tokens, User, Users } from "../../api/types";
+import { Secret } from "../../components/secret";
 import { Loaded } from "../../components/states";
 import { age, day, visible } from "../../format";
 import { href } from "../../url";
@@ -21,19 +22,6 @@ export function AdminPage() {
       <TokenList />
       {session.value?.kind === "user" && <Password />}
     </main>
-  );
-}
-
-/** A secret that the aggregator shows only once. */
-function Secret({ name, text }: { name: string; text: string }) {
-  if (!text) return null;
-  return (
-    <p class="secret" role="status">
-      {name} <code>{text}</code>{" "}
-      <button type="button" class="link" onClick={() => navigator.clipboard.writeText(text)}>
-        copy
-      </button>
-    </p>
   );
 }
 

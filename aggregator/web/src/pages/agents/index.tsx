@@ -1,15 +1,17 @@
 /** Agents: the whole fleet at a glance, then those that differ. */
 import { useState } from "preact/hooks";
-import { change } from "../../api/client";
+import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
-import type { Agent, Agents } from "../../api/types";
+import type { Agent, Agents, Histogram } from "../../api/types";
 import { Loaded, Message } from "../../components/states";
+import { Strip } from "../../components/strip";
+import { totalsOf } from "../../components/timeline";
 import { equals } from "../../condition";
 import { age, count, plural, visible } from "../../format";
 import { href, link, param, path, setParams } from "../../url";
 import { Mark } from "./mark";
-import { type AgentState, commonVersion, describe, STATES, stateOf } from "./state";
+import { type AgentState, commonVersion, describe, eventRate, STATES, stateOf } from "./state";
 import "./agents.css";
 
 const REFRESH_MS = 15_000;
@@ -19,6 +21,8 @@ const ROWS_MAX = 500;
 const SUMMARISED: AgentState[] = ["outdated", "healthy"];
 /** Smaller fleets are shown completely. */
 const SMALL_FLEET = 20;
+/** Each trend is a search in the history. Further rows get theirs when they are expanded. */
+const TRENDS_MAX = 20;
 
 interface Row {
   agent: Agent;
@@ -55,6 +59,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
   const monitored = rows.filter(({ agent }) => agent.state === "connected").length;
+  const rate = eventRate(agents);
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
   const search = param("q");
   const wanted = param("state");
@@ -74,7 +79,10 @@ function Fleet({ agents }: { agents: Agent[] }) {
         <h1>
           {count(monitored)} of {plural(rows.length, "node")} monitored
         </h1>
-        <span class="dim">{dropped > 0 ? `${plural(dropped, "event")} dropped` : "no events dropped"}</span>
+        <span class="dim">
+          {rate !== null && `${plural(rate, "event")}/s, `}
+          {dropped > 0 ? `${plural(dropped, "event")} dropped` : "no events dropped"}
+        </span>
         <span class="end">
           <input
             type="search"
@@ -83,6 +91,9 @@ function Fleet({ agents }: { agents: Agent[] }) {
             value={search}
             onInput={(event) => setParams({ q: event.currentTarget.value }, true)}
           />
+          <a class="button" href={href("/api/v1/agents")} download="tiercel-agents.json">
+            Export
+          </a>
         </span>
       </div>
       <div class="fleet">
@@ -128,11 +139,18 @@ function Fleet({ agents }: { agents: Agent[] }) {
             <th class="rules only-wide">Rules</th>
             <th class="num events only-wide">Events</th>
             <th class="num dropped">Dropped</th>
+            <th class="trend only-wide">Alerts, 24 h</th>
           </tr>
         </thead>
         <tbody>
-          {shown.slice(0, ROWS_MAX).map((row) => (
-            <AgentRow key={row.agent.name} row={row} version={version} isSelected={row.agent.name === selected} />
+          {shown.slice(0, ROWS_MAX).map((row, index) => (
+            <AgentRow
+              key={row.agent.name}
+              row={row}
+              version={version}
+              isSelected={row.agent.name === selected}
+              hasTrend={index < TRENDS_MAX}
+            />
           ))}
           {!search &&
             !wanted &&
@@ -158,7 +176,7 @@ function Summary({ state, rows }: { state: AgentState; rows: Row[] }) {
       <td>
         <Mark state={state} /> {state}
       </td>
-      <td colSpan={8} class="quiet">
+      <td colSpan={9} class="quiet">
         <a href={href(`/agents?state=${state}`)}>
           {rows.length === 1 ? visible(first.agent.name) : plural(rows.length, "agent")}
         </a>
@@ -168,10 +186,18 @@ function Summary({ state, rows }: { state: AgentState; rows: Row[] }) {
   );
 }
 
-function AgentRow({ row: { agent, state }, version, isSelected }: { row: Row; version: string; isSelected: boolean }) {
+interface RowProps {
+  row: Row;
+  version: string;
+  isSelected: boolean;
+  hasTrend: boolean;
+}
+
+function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowProps) {
   const [isOpen, open] = useState(isSelected);
   const name = STATES.find(([known]) => known === state)?.[1];
   const isExpanded = isOpen || isSelected;
+  const rate = eventRate([agent]);
   return (
     <>
       <tr class={state} data-open={isExpanded}>
@@ -194,18 +220,31 @@ function AgentRow({ row: { agent, state }, version, isSelected }: { row: Row; ve
         <td class="mono quiet only-wide">
           {agent.rule_bundle ? `v${agent.rule_bundle}` : agent.rules_sha256.slice(0, 6)}
         </td>
-        <td class="num quiet only-wide">{count(agent.events)}</td>
+        <td class="num quiet only-wide">{rate === null ? "–" : `${count(rate)}/s`}</td>
         <td class={agent.dropped > 0 ? "num" : "num dim"}>{count(agent.dropped)}</td>
+        <td class="only-wide">{(hasTrend || isExpanded) && <Trend hostname={agent.name} />}</td>
       </tr>
       {isExpanded && (
         <tr class="details-row">
-          <td />
-          <td colSpan={8}>
+          <td colSpan={10}>
             <Details agent={agent} />
           </td>
         </tr>
       )}
     </>
+  );
+}
+
+function Trend({ hostname }: { hostname: string }) {
+  const histogram = useData<Histogram>(query("/v1/histogram", { hostname, since: "24h", steps: 24 })).value;
+  if (!histogram) return null;
+  const hours = totalsOf(histogram);
+  const alerts = hours.reduce((sum, number) => sum + number, 0);
+  const text = `${histogram.complete ? "" : "at least "}${plural(alerts, "alert")}`;
+  return (
+    <div role="img" aria-label={text} title={text}>
+      <Strip values={hours} />
+    </div>
   );
 }
 
@@ -219,6 +258,12 @@ function Details({ agent }: { agent: Agent }) {
         <dd>{count(agent.events)}</dd>
         <dt class="sum">Dropped</dt>
         <dd class="sum">{count(agent.dropped)}</dd>
+        {Object.entries(agent.dropped_by_class).map(([name, dropped]) => (
+          <>
+            <dt>Dropped: {visible(name).replaceAll("_", " ")}</dt>
+            <dd>{count(dropped)}</dd>
+          </>
+        ))}
       </dl>
       <dl class="facts">
         <dt>Alerts</dt>

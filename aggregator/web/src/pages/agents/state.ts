@@ -28,6 +28,12 @@ export function commonVersion(agents: Agent[]): string {
   return [...counts].sort(([, left], [, right]) => right - left)[0]?.[0] ?? "";
 }
 
+/** Returns the events per second of the connected agents, or `null` if none has a rate yet. */
+export function eventRate(agents: Agent[]): number | null {
+  const rates = agents.filter(({ state }) => state === "connected").flatMap((agent) => agent.events_per_second ?? []);
+  return rates.length > 0 ? rates.reduce((sum, rate) => sum + rate) : null;
+}
+
 export function describe(agent: Agent, state: AgentState, version: string): string {
   switch (state) {
     case "offline":

@@ -21,7 +21,7 @@ import { ProcessTree } from "../../components/process-tree";
 import { RuleText } from "../../components/rule-text";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
-import { layersOf } from "../../components/timeline";
+import { totalsOf } from "../../components/timeline";
 import { age, clock, day, moment, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
 import { findingUrl, href } from "../../url";
@@ -188,16 +188,13 @@ function FindingNotes({ fingerprint }: { fingerprint: string }) {
 function Earlier({ condition, finding }: { condition: string; finding: Finding | null }) {
   const histogram = useData<Histogram>(query("/v1/histogram", { condition, since: "30days", steps: 30 })).value;
   if (!histogram || !finding) return null;
-  const layers = layersOf(histogram);
-  const days =
-    layers[0]?.values.map((_, index) => layers.reduce((sum, { values }) => sum + (values[index] ?? 0), 0)) ?? [];
   return (
     <section>
       <h2>
         Last 30 days{" "}
         <a href={href(findingUrl(finding.fingerprint))}>{plural(finding.alerts, "alert")} of this finding</a>
       </h2>
-      <Strip values={days} width={300} height={24} />
+      <Strip values={totalsOf(histogram)} width={300} height={24} />
       <p class="quiet">{finding.hostnames.length > 1 && `On ${finding.hostnames.map(visible).join(", ")}`}</p>
     </section>
   );

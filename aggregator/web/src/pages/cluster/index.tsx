@@ -1,5 +1,6 @@
 /** Cluster: its nodes, what will fail next, and whether all alerts are accounted for. */
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
@@ -8,6 +9,7 @@ import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { count, duration, moment, plural, visible } from "../../format";
 import { href } from "../../url";
+import { AddNode } from "./add-node";
 import "./cluster.css";
 
 const REFRESH_MS = 10_000;
@@ -42,6 +44,7 @@ function headline({ nodes, voters, majority }: HealthReport, status: Status | nu
 }
 
 function Nodes({ report, status }: { report: HealthReport; status: Status | null }) {
+  const [isAdding, setAdding] = useState(false);
   const ready = report.nodes.filter(({ reachable }) => reachable).length;
   return (
     <>
@@ -50,14 +53,20 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
         <span class="dim">
           {ready} of {plural(report.nodes.length, "node")} reachable
         </span>
-        {may("backup") && (
-          <span class="end">
+        <span class="end">
+          {may("manage_members") && (
+            <button type="button" onClick={() => setAdding(true)}>
+              Add node
+            </button>
+          )}
+          {may("backup") && (
             <a class="button" href={href("/api/v1/cluster/backup")} download="tiercel-backup">
               Back up now
             </a>
-          </span>
-        )}
+          )}
+        </span>
       </div>
+      {isAdding && <AddNode onClose={() => setAdding(false)} />}
       <table>
         <thead>
           <tr>
@@ -72,6 +81,7 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
             <th class="num only-wide">Disk</th>
             <th class="num only-wide">Clock skew</th>
             <th class="num only-wide">Certificate</th>
+            <th class="num only-wide">Agents</th>
             <th class="num action">
               <span class="vh">Action</span>
             </th>
@@ -80,6 +90,17 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
         <tbody>
           {report.nodes.map((node) => (
             <NodeRow key={node.id} node={node} report={report} status={status} />
+          ))}
+          {status?.joining.map(({ id, name, raft }) => (
+            <tr key={id}>
+              <td>
+                <b>{visible(name)}</b>
+              </td>
+              <td class="quiet">joining</td>
+              <td colSpan={11} class="quiet">
+                Expected at {visible(raft)}
+              </td>
+            </tr>
           ))}
         </tbody>
       </table>
@@ -108,7 +129,7 @@ function NodeRow({ node, report, status }: { node: NodeHealth; report: HealthRep
           <b>{visible(name)}</b>
         </td>
         <td class="bad">unavailable</td>
-        <td colSpan={10} class="quiet">
+        <td colSpan={11} class="quiet">
           {visible(node.error ?? "")}
         </td>
       </tr>
@@ -141,6 +162,7 @@ function NodeRow({ node, report, status }: { node: NodeHealth; report: HealthRep
       <Value isNumber isNormal={remaining === null || remaining > CERTIFICATE_MS}>
         {remaining === null ? "–" : duration(remaining)}
       </Value>
+      <Value isNumber>{node.agents === null ? "–" : count(node.agents)}</Value>
       <td class="num">
         {may("manage_members") && node.voter && !isLeader && (
           <button

@@ -88,6 +88,10 @@ function RuleTable({
     });
   const review = rows.filter(({ remark }) => remark);
   const others = rows.filter(({ remark }) => !remark);
+  const groups: [string, Row[]][] = [
+    ["Rules with alerts", others.filter(({ rule }) => rule.alerts > 0)],
+    ["Rules without recent alerts", others.filter(({ rule }) => rule.alerts === 0)],
+  ];
   const render = (row: Row) => <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />;
   return (
     <>
@@ -140,14 +144,18 @@ function RuleTable({
           </thead>
           <tbody>
             {review.map(render)}
-            {review.length > 0 && others.length > 0 && (
-              <tr class="group">
-                <td colSpan={6}>
-                  <b>Other rules</b> <span class="dim">{others.length}, by priority</span>
-                </td>
-              </tr>
-            )}
-            {others.map(render)}
+            {groups.map(([name, members]) => (
+              <>
+                {members.length > 0 && (
+                  <tr class="group">
+                    <td colSpan={6}>
+                      <b>{name}</b> <span class="dim">{members.length}, by priority</span>
+                    </td>
+                  </tr>
+                )}
+                {members.map(render)}
+              </>
+            ))}
           </tbody>
         </table>
       )}

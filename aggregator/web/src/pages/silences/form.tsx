@@ -5,18 +5,10 @@ import { useData } from "../../api/data";
 import { may, missingPermission } from "../../api/session";
 import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
-import { hourMinute, visible, weekdayTime } from "../../format";
+import { moment, visible } from "../../format";
 import { param, params, setParams } from "../../url";
+import { chosenEnd, Duration } from "./duration";
 import { Preview } from "./preview";
-
-const HOUR = 3_600_000;
-const DURATIONS: [string, number][] = [
-  ["30 min", HOUR / 2],
-  ["2 h", 2 * HOUR],
-  ["8 h", 8 * HOUR],
-  ["1 day", 24 * HOUR],
-  ["7 days", 168 * HOUR],
-];
 
 const CHECK_MS = 1000;
 /** Longer than the election of a leader. */
@@ -41,7 +33,6 @@ export function SilenceForm() {
   const [added, setAdded] = useState("");
   const [confirmed, confirm] = useState(false);
   const [error, setError] = useState("");
-  const length = Number(param("duration")) || 2 * HOUR;
   const denied = missingPermission("silence");
   const preview = useData<PreviewType>(
     matchers.length ? query("/v1/silences/preview", { match: matchers, since: "24h" }) : null,
@@ -60,7 +51,7 @@ export function SilenceForm() {
   const submit = async () => {
     const all = added.trim() ? [...matchers, added.trim()] : matchers;
     if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
-    const silence = { matchers: all, endsAt: new Date(Date.now() + length).toISOString(), comment: param("comment") };
+    const silence = { matchers: all, endsAt: chosenEnd(), comment: param("comment") };
     const result = await change("create the silence", "POST", `/v2/silences${isBroad ? "?force=true" : ""}`, silence);
     if (!result) {
       setError("Checking whether the silence was created.");
@@ -71,7 +62,7 @@ export function SilenceForm() {
       revision.value++;
     }
     setError("");
-    setParams({ new: null, comment: null, duration: null });
+    setParams({ new: null, comment: null, duration: null, until: null });
   };
   return (
     <form
@@ -121,21 +112,7 @@ export function SilenceForm() {
           </li>
         </ul>
       </fieldset>
-      <fieldset class="field">
-        <legend>Duration</legend>
-        <div class="choice">
-          {DURATIONS.map(([name, value]) => (
-            <button
-              key={name}
-              type="button"
-              aria-pressed={value === length}
-              onClick={() => setParams({ duration: String(value) }, true)}
-            >
-              {name}
-            </button>
-          ))}
-        </div>
-      </fieldset>
+      <Duration />
       <label class="field">
         <span>Comment</span>
         <input
@@ -166,9 +143,7 @@ export function SilenceForm() {
             Cancel
           </button>
         )}
-        <span class="dim">
-          expires {length < 20 * HOUR ? hourMinute(Date.now() + length) : weekdayTime(Date.now() + length)}
-        </span>
+        <span class="dim">expires {moment(chosenEnd())}</span>
       </div>
     </form>
   );

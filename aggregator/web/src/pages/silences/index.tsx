@@ -1,11 +1,11 @@
 /** Silences, and the form for a new one with its preview. */
-import { change } from "../../api/client";
+import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
-import type { Silence } from "../../api/types";
+import type { Alerts, Silence } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { age, count, duration, moment, plural, visible, weekdayTime } from "../../format";
-import { setParams } from "../../url";
+import { href, setParams } from "../../url";
 import { SilenceForm } from "./form";
 import { parse } from "./matchers";
 import "./silences.css";
@@ -13,6 +13,9 @@ import "./silences.css";
 const REFRESH_MS = 15_000;
 /** A silence without a match for this long is probably wrong or no longer needed. */
 const UNUSED_MS = 3 * 86_400_000;
+/** Each last match is a search in the history, so only the first rows have one, and it is refreshed less often. */
+const LAST_MATCHES_MAX = 30;
+const LAST_MATCH_REFRESH_MS = 60_000;
 
 export function SilencesPage() {
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS);
@@ -40,14 +43,15 @@ export function SilencesPage() {
                     <th>Matchers and comment</th>
                     <th class="ends only-wide">Ends</th>
                     <th class="num silenced only-wide">Silenced</th>
+                    <th class="last only-wide">Last match</th>
                     <th class="actions">
                       <span class="vh">Actions</span>
                     </th>
                   </tr>
                 </thead>
                 <tbody>
-                  {all.map((silence) => (
-                    <Row key={silence.id} silence={silence} />
+                  {all.map((silence, index) => (
+                    <Row key={silence.id} silence={silence} hasLastMatch={index < LAST_MATCHES_MAX} />
                   ))}
                 </tbody>
               </table>
@@ -62,7 +66,7 @@ export function SilencesPage() {
   );
 }
 
-function Row({ silence }: { silence: Silence }) {
+function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolean }) {
   const { state } = silence.status;
   const [start, end] = [Date.parse(silence.startsAt), Date.parse(silence.endsAt)];
   const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
@@ -82,9 +86,20 @@ function Row({ silence }: { silence: Silence }) {
         {describeEnd(state, start, end)}
       </td>
       <td class="num only-wide">{count(silence.alerts)}</td>
+      <td class="quiet only-wide">
+        {silence.alerts === 0 ? "never" : hasLastMatch && <LastMatch silence={silence} />}
+      </td>
       <td class="num">{may("silence") && <Actions silence={silence} />}</td>
     </tr>
   );
+}
+
+/** Links to the latest alert that matched while the silence was active. */
+function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silence: Silence }) {
+  const search = { match: matchers.map(({ text }) => text), since: startsAt, until: endsAt, limit: 1 };
+  const interval = status.state === "active" ? LAST_MATCH_REFRESH_MS : undefined;
+  const alert = useData<Alerts>(query("/v1/alerts", search), interval).value?.alerts[0];
+  return alert ? <a href={href(`/alerts/${alert.id}`)}>{age(alert.received_at)} ago</a> : null;
 }
 
 function TimeLeft({ start, end }: { start: number; end: number }) {
@@ -100,7 +115,7 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
 function describeEnd(state: string, start: number, end: number): string {
   if (state === "pending") return `starts ${weekdayTime(start)}, for ${duration(end - start)}`;
   if (state === "expired") return `ended ${moment(new Date(end).toISOString())}`;
-  return end - Date.now() < 86_400_000 ? `in ${duration(end - Date.now())}` : weekdayTime(end);
+  return end - Date.now() < 86_400_000 ? `in ${duration(end - Date.now())}` : moment(new Date(end).toISOString());
 }
 
 function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {
