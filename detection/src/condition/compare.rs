@@ -109,18 +109,19 @@ pub(super) enum TextTest {
 #[derive(Debug, Clone)]
 pub(super) struct TextSet {
     texts: FxHashSet<Box<[u8]>>,
-    /// One bit per length in the set; the highest bit represents all greater lengths.
+    /// The [`length_bit`] of each text.
     lengths: u64,
 }
 
-impl TextSet {
-    fn length_bit(length: usize) -> u64 {
-        1 << length.min(63)
-    }
+/// Returns the bit of a length in a set of lengths. The highest bit represents all greater lengths.
+pub(crate) fn length_bit(length: usize) -> u64 {
+    1 << length.min(63)
+}
 
+impl TextSet {
     #[inline]
     pub(super) fn contains(&self, text: &[u8]) -> bool {
-        self.lengths & Self::length_bit(text.len()) != 0 && self.texts.contains(text)
+        self.lengths & length_bit(text.len()) != 0 && self.texts.contains(text)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -135,7 +136,7 @@ impl TextSet {
 impl FromIterator<Box<[u8]>> for TextSet {
     fn from_iter<I: IntoIterator<Item = Box<[u8]>>>(texts: I) -> Self {
         let texts: FxHashSet<Box<[u8]>> = texts.into_iter().collect();
-        let lengths = texts.iter().fold(0, |bits, text| bits | Self::length_bit(text.len()));
+        let lengths = texts.iter().fold(0, |bits, text| bits | length_bit(text.len()));
         Self { texts, lengths }
     }
 }
@@ -197,6 +198,7 @@ impl TextTest {
     #[inline]
     fn holds(&self, bytes: &[u8]) -> bool {
         match self {
+            Self::Order(Relation::Equal, constant) => *bytes == **constant,
             Self::Order(relation, constant) => relation.holds(bytes.cmp(constant)),
             Self::Contains(finder) => finder.find(bytes).is_some(),
             Self::IgnoreCaseContains(finder) => finder.is_match(bytes),

@@ -29,7 +29,7 @@ mod unavailable_fields;
 
 use std::sync::Arc;
 
-pub(crate) use compare::{COPIED_ITEMS_MAX, Pattern};
+pub(crate) use compare::{COPIED_ITEMS_MAX, Pattern, length_bit};
 pub(crate) use compile::{compile, source_of};
 pub(crate) use contradiction::{contradiction, requirements};
 pub(crate) use dependencies::{Dependency, DependencyTarget, dependencies, host_names};
@@ -44,7 +44,7 @@ pub(crate) use recursion_limit::with_deep_stack;
 pub use search::{
     Lists, PROPERTIES, Parts, Property, SearchCondition, SearchError, SearchErrorKind, SearchField, is_property, quote,
 };
-pub(crate) use specialise::Compiler;
+pub(crate) use specialise::{Case, Compiler};
 pub use standalone::Condition;
 pub(crate) use transform::Source;
 pub(crate) use unavailable_fields::{reject_unavailable_fields, unavailable_field_hint};

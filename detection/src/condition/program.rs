@@ -53,19 +53,11 @@ pub(super) enum Operation {
     Any(u32, u32),
 }
 
-/// An operation of a program.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Step {
-    pub(super) operation: Operation,
-    /// Whether several conditions refer to the operation, so that its result is cached.
-    pub(super) is_remembered: bool,
-}
-
 /// The conditions of all rules.
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
     pub(super) plan: Arc<Plan>,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<Operation>,
     pub(super) parts: Vec<Link>,
     /// The tests of [`Operation::Any`].
     pub(super) alternatives: Vec<TestId>,
@@ -126,13 +118,14 @@ impl Memo {
 
 impl Program {
     /// Returns whether the event matches the condition.
+    #[inline]
     pub(crate) fn holds<F: Fields>(&self, link: Link, fields: &F, memo: &mut Memo) -> bool {
         let index = link.index();
-        let Step { operation, is_remembered } = self.steps[index];
-        if is_remembered && let Some(known) = memo.get(index) {
-            return known != link.is_negated();
-        }
-        let holds = match operation {
+        memo.get(index).unwrap_or_else(|| self.evaluate(index, fields, memo)) != link.is_negated()
+    }
+
+    fn evaluate<F: Fields>(&self, index: usize, fields: &F, memo: &mut Memo) -> bool {
+        let holds = match self.steps[index] {
             Operation::Always => true,
             Operation::All(first, end) => {
                 self.parts[first as usize..end as usize].iter().all(|part| self.holds(*part, fields, memo))
@@ -140,13 +133,11 @@ impl Program {
             Operation::Test(test) => self.plan.test(test).holds(fields),
             Operation::Any(first, end) => self.any(&self.alternatives[first as usize..end as usize], fields),
         };
-        if is_remembered {
-            memo.set(index, holds);
-        }
+        memo.set(index, holds);
         if memo.is_counted {
             memo.count(index, holds);
         }
-        holds != link.is_negated()
+        holds
     }
 
     /// Sorts the parts of each conjunction by the collected statistics, and resets the statistics. The result of a
@@ -156,7 +147,7 @@ impl Program {
         for (index, step) in self.steps.iter().enumerate() {
             let counts = memo.counts.get_mut(index).map(std::mem::take).unwrap_or_default();
             let mut cost = self.costs[index];
-            if let Operation::All(first, end) = step.operation {
+            if let Operation::All(first, end) = *step {
                 let costs = &self.costs;
                 let of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
                 let parts = &mut self.parts[first as usize..end as usize];
@@ -217,7 +208,7 @@ impl Program {
     }
 
     pub(super) fn operation(&self, link: Link) -> Operation {
-        self.steps[link.index()].operation
+        self.steps[link.index()]
     }
 }
 

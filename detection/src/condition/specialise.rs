@@ -8,16 +8,34 @@ use rustc_hash::FxHashMap;
 use super::cost::{Cost, alternatives, conjunction};
 use super::plan::{Node, NodeId, Plan, TestId, index};
 use super::predicate::{Check, Predicate};
-use super::program::{Link, Operation, Program, Step};
+use super::program::{Link, Operation, Program};
 use super::transform::Source;
 use crate::event::{EventKind, Timestamp};
 use crate::field::{Argument, FieldId, FieldRef, Fields, Value};
+
+/// The events in which a field has a certain value. Its tests become constants, like those of the event type.
+#[derive(Debug)]
+pub(crate) struct Case {
+    field: FieldRef,
+    value: Value<'static>,
+}
+
+impl Case {
+    /// The field must have at most one value, which is the same for all names of a file.
+    pub(crate) const fn new(id: FieldId, value: Value<'static>) -> Self {
+        Self { field: FieldRef { id, argument: Argument::None }, value }
+    }
+
+    /// Returns whether the event belongs to the case.
+    pub(crate) fn applies_to<F: Fields>(&self, fields: &F) -> bool {
+        fields.any_value(&self.field, |value| *value == self.value)
+    }
+}
 
 /// Compiles the conditions of many rules for many kinds of events into one program.
 #[derive(Debug)]
 pub(crate) struct Compiler {
     program: Program,
-    uses: Vec<u32>,
     known: FxHashMap<Box<[Link]>, Link>,
     known_tests: Vec<Option<Link>>,
     known_alternatives: FxHashMap<Box<[TestId]>, Link>,
@@ -26,6 +44,7 @@ pub(crate) struct Compiler {
     /// Tests that depend only on the event type.
     kind_tests: Vec<TestId>,
     kind: Option<EventKind>,
+    case: Option<&'static Case>,
     /// The result for each node, for the current kind of event.
     done: Vec<Option<Link>>,
 }
@@ -35,23 +54,22 @@ impl Compiler {
     pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
         let kind_tests = plan.tests().filter(|(_, predicate)| tests_only_kind(predicate)).map(|(id, _)| id).collect();
         let (nodes, tests) = (plan.node_count(), plan.tests().count());
-        let always = Step { operation: Operation::Always, is_remembered: false };
         let program = Program {
             plan,
-            steps: vec![always],
+            steps: vec![Operation::Always],
             parts: Vec::new(),
             alternatives: Vec::new(),
             costs: vec![Cost { nanoseconds: 0.0, probability: 1.0 }],
         };
         Self {
             program,
-            uses: vec![0],
             known: FxHashMap::default(),
             known_tests: vec![None; tests],
             known_alternatives: FxHashMap::default(),
             batches,
             kind_tests,
             kind: None,
+            case: None,
             done: vec![None; nodes],
         }
     }
@@ -63,15 +81,19 @@ impl Compiler {
 
     /// Sets the kind of event for the following conditions; `None` for events of unknown kind.
     pub(crate) fn begin(&mut self, kind: Option<EventKind>) {
+        self.begin_case(kind, None);
+    }
+
+    /// The same as [`Self::begin`], for the events of one case only.
+    pub(crate) fn begin_case(&mut self, kind: Option<EventKind>, case: Option<&'static Case>) {
         self.kind = kind;
+        self.case = case;
         self.done.fill(None);
     }
 
     /// Adds the condition of a rule.
     pub(crate) fn add(&mut self, root: NodeId) -> Link {
-        let link = self.link(root);
-        self.uses[link.index()] += 1;
-        link
+        self.link(root)
     }
 
     pub(crate) fn program(&self) -> &Program {
@@ -83,10 +105,7 @@ impl Compiler {
     }
 
     /// Returns the program after all conditions have been added.
-    pub(crate) fn finish(mut self) -> Program {
-        for (step, uses) in self.program.steps.iter_mut().zip(&self.uses) {
-            step.is_remembered = *uses > 1;
-        }
+    pub(crate) fn finish(self) -> Program {
         self.program
     }
 
@@ -157,7 +176,6 @@ impl Compiler {
             return *known;
         }
         let cost = conjunction(links.iter().map(|link| self.cost(*link)));
-        links.iter().for_each(|link| self.uses[link.index()] += 1);
         let first = index(self.program.parts.len());
         self.program.parts.extend_from_slice(&links);
         let operation = Operation::All(first, index(self.program.parts.len()));
@@ -210,6 +228,11 @@ impl Compiler {
         {
             return if predicate.holds(&OnlyKind(kind)) { Link::ALWAYS } else { Link::NEVER };
         }
+        if let Some(case) = self.case
+            && predicate.single_field() == Some(&case.field)
+        {
+            return if predicate.holds_for(&case.value) { Link::ALWAYS } else { Link::NEVER };
+        }
         if let Some(link) = self.known_tests[id.index()] {
             return link;
         }
@@ -220,9 +243,8 @@ impl Compiler {
 
     fn push(&mut self, operation: Operation, cost: Cost) -> Link {
         let link = Link::to(index(self.program.steps.len()));
-        self.program.steps.push(Step { operation, is_remembered: false });
+        self.program.steps.push(operation);
         self.program.costs.push(cost);
-        self.uses.push(0);
         link
     }
 }

@@ -39,8 +39,8 @@ fn check() -> impl Strategy<Value = String> {
         }),
         1 => constant().prop_map(|(name, _)| format!("{name} exists")),
         1 => Just("proc.name = val(proc.pname)".to_owned()),
-        1 => Just("fd.num >= 3".to_owned()),
-        1 => Just("evt.is_open_read = true".to_owned()),
+        1 => prop::sample::select(vec![">= 0", "= -1", "!= -1", "in (-1, 1)"]).prop_map(|test| format!("fd.num {test}")),
+        1 => any::<bool>().prop_map(|writes| format!("evt.is_open_write = {writes}")),
         2 => prop::sample::select(KINDS.to_vec()).prop_map(|kind| format!("evt.type = {kind}")),
         1 => prop::sample::select(KINDS.to_vec()).prop_map(|kind| format!("evt.type != {kind}")),
         1 => Just("evt.type in (openat, execve)".to_owned()),
@@ -66,7 +66,7 @@ fn event() -> impl Strategy<Value = FieldMap> {
     let text = |values: [&'static str; 6]| prop::option::weighted(0.85, prop::sample::select(values.to_vec()));
     let texts = TEXTS.map(|(_, values)| text(values));
     let kind = prop::option::weighted(0.9, prop::sample::select(KINDS.to_vec()));
-    (kind, texts, prop::option::of(0..6_i64), any::<bool>()).prop_map(|(kind, texts, number, read)| {
+    (kind, texts, prop::option::of(-1..2_i64), any::<bool>()).prop_map(|(kind, texts, number, writes)| {
         let mut map = serde_json::Map::new();
         for ((name, values), text) in TEXTS.iter().zip(texts) {
             let Some(text) = text else { continue };
@@ -76,7 +76,7 @@ fn event() -> impl Strategy<Value = FieldMap> {
         }
         map.extend(kind.map(|kind| ("evt.type".to_owned(), kind.into())));
         map.extend(number.map(|number| ("fd.num".to_owned(), number.into())));
-        map.insert("evt.is_open_read".to_owned(), read.into());
+        map.insert("evt.is_open_write".to_owned(), writes.into());
         FieldMap::from_json(&map).expect("every field is known")
     })
 }

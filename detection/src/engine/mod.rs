@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::alert::{Alert, FieldValue};
 use crate::condition::{Memo, Program, with_deep_stack};
-use crate::event::{AuditEvent, Event, EventKind, Text};
+use crate::event::{AuditEvent, Event, Text};
 use crate::example::FieldMap;
 use crate::field::{AuditEventView, EventView, Fields};
 use crate::output_context::OutputContext;
@@ -86,7 +86,7 @@ impl Engine {
         }
         let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
         let view = EventView::new(event, context);
-        let mut round = Round::new(rules, context, rules_by_event, counters, scratch, Some(event.kind));
+        let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
         if round.group.entries.is_empty() {
             return;
         }
@@ -104,13 +104,13 @@ impl Engine {
     pub fn evaluate_audit_event(&mut self, event: &AuditEvent, alerts: &mut Vec<Alert>) {
         let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
         let view = AuditEventView::new(event, context);
-        Round::new(rules, context, rules_by_event, counters, scratch, view.kind()).evaluate(&view, false, alerts);
+        Round::new(rules, context, rules_by_event, counters, scratch, &view).evaluate(&view, false, alerts);
     }
 
     /// Evaluates a field map and appends the alerts.
     pub fn evaluate_fields(&mut self, fields: &FieldMap, alerts: &mut Vec<Alert>) {
         let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
-        Round::new(rules, context, rules_by_event, counters, scratch, fields.kind()).evaluate(fields, false, alerts);
+        Round::new(rules, context, rules_by_event, counters, scratch, fields).evaluate(fields, false, alerts);
     }
 
     /// Reorders tests by cost and selectivity, measured with the events so far.
@@ -188,10 +188,17 @@ impl<'a> Round<'a> {
         rules_by_event: &'a RulesByEvent,
         counters: &'a mut [RuleCounter],
         scratch: &'a mut Scratch,
-        kind: Option<EventKind>,
+        fields: &impl Fields,
     ) -> Self {
         scratch.fired.clear();
-        Self { rules, context, program: &rules_by_event.program, group: rules_by_event.group(kind), counters, scratch }
+        Self {
+            rules,
+            context,
+            program: &rules_by_event.program,
+            group: rules_by_event.group_for(fields),
+            counters,
+            scratch,
+        }
     }
 
     /// Evaluates the event with one name of its file. With other names, only rules that use names can have a different

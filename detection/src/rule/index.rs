@@ -6,7 +6,7 @@ use aho_corasick::automaton::OverlappingState;
 use aho_corasick::{AhoCorasick, Anchored, Input, StartKind};
 use rustc_hash::FxHashMap;
 
-use crate::condition::{NecessaryTests, Pattern, Program};
+use crate::condition::{NecessaryTests, Pattern, Program, length_bit};
 use crate::field::{FieldRef, Fields};
 
 /// Minimum number of rules for a substring search: it reads the whole text, and for fewer rules that costs more than
@@ -29,8 +29,10 @@ pub(crate) struct Index {
 struct Lookup {
     field: FieldRef,
     exact: FxHashMap<Box<[u8]>, Vec<Place>>,
-    prefix: Option<Search>,
-    within: Option<Search>,
+    /// The [`length_bit`] of each text in `exact`.
+    lengths: u64,
+    /// For prefixes and for substrings, if there are any.
+    searches: Vec<Search>,
 }
 
 /// A search for many patterns at once.
@@ -135,17 +137,24 @@ impl Lookup {
         };
         Self {
             field: builder.field.clone(),
+            lengths: builder.exact.keys().fold(0, |bits, text| bits | length_bit(text.len())),
             exact: builder.exact.into_iter().map(|(text, places)| (text.into(), places)).collect(),
-            prefix: search(builder.prefix, Anchored::Yes),
-            within: search(builder.within, Anchored::No),
+            searches: search(builder.prefix, Anchored::Yes)
+                .into_iter()
+                .chain(search(builder.within, Anchored::No))
+                .collect(),
         }
     }
 
     fn find<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
         fields.any_value(&self.field, |value| {
             if let Some(text) = value.as_bytes() {
-                found.extend(self.exact.get(text).into_iter().flatten());
-                self.prefix.iter().chain(&self.within).for_each(|search| search.find(text, found));
+                if self.lengths & length_bit(text.len()) != 0
+                    && let Some(places) = self.exact.get(text)
+                {
+                    found.extend_from_slice(places);
+                }
+                self.searches.iter().for_each(|search| search.find(text, found));
             }
             false
         });
@@ -156,7 +165,8 @@ impl Search {
     fn new(postings: Postings<'_>, anchored: Anchored) -> Self {
         let (patterns, places): (Vec<&[u8]>, Vec<Vec<Place>>) = postings.into_iter().unzip();
         let start = if anchored == Anchored::Yes { StartKind::Anchored } else { StartKind::Unanchored };
-        let automaton = AhoCorasick::builder().start_kind(start).build(patterns);
+        // Field values are too short for a prefilter to pay.
+        let automaton = AhoCorasick::builder().start_kind(start).prefilter(false).build(patterns);
         let automaton = automaton.expect("the patterns of rule files are smaller than 4 GB");
         Self { automaton, anchored, places }
     }

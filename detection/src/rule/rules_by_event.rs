@@ -5,10 +5,14 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::index::{Index, Place};
-use crate::condition::{Compiler, Link, NecessaryTestsCache, Program};
-use crate::event::{EventKind, KindSet};
-use crate::field::Fields;
+use crate::condition::{Case, Compiler, Link, NecessaryTestsCache, Program};
+use crate::event::{EventKind, KindSet, kinds};
+use crate::field::{FieldId, Fields, Value};
 use crate::rule::{Rule, RuleSet};
+
+/// Most events are opens that fail or only read, and most rules about opens cannot match them.
+static OPEN_CASES: [Case; 2] =
+    [Case::new(FieldId::FdNum, Value::Signed(-1)), Case::new(FieldId::EvtIsOpenWrite, Value::Bool(false))];
 
 /// The enabled rules of a rule set, prepared for every kind of event.
 #[derive(Debug, Clone)]
@@ -33,6 +37,8 @@ pub(crate) struct Group {
     /// In order of definition.
     pub(crate) entries: Vec<Entry>,
     index: Index,
+    /// The rules that remain for frequent cases of these events.
+    cases: Vec<(&'static Case, Group)>,
 }
 
 /// A rule with its condition for the event kinds of a group.
@@ -50,7 +56,7 @@ impl RulesByEvent {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
-        let any = Group::new(rules, None, &mut compiler, &mut cache);
+        let any = Group::new(rules, None, None, &mut compiler, &mut cache);
         let kind_sets = distinct_kind_sets(rules);
         let mut known: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();
@@ -58,7 +64,10 @@ impl RulesByEvent {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
             *known.entry(signature).or_insert_with(|| {
-                groups.push(Group::new(rules, Some(kind), &mut compiler, &mut cache));
+                let mut group = |case| Group::new(rules, Some(kind), case, &mut compiler, &mut cache);
+                let has_cases = batches && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
+                let cases = OPEN_CASES.iter().filter(|_| has_cases).map(|case| (case, group(Some(case)))).collect();
+                groups.push(Group { cases, ..group(None) });
                 groups.len() - 1
             })
         });
@@ -72,6 +81,12 @@ impl RulesByEvent {
         kind.map_or(&groups.any, |kind| &groups.all[groups.group_of[kind.index()]])
     }
 
+    /// Returns the rules for an event.
+    pub(crate) fn group_for<F: Fields>(&self, fields: &F) -> &Group {
+        let group = self.group(fields.kind());
+        group.cases.iter().find(|(case, _)| case.applies_to(fields)).map_or(group, |(_, group)| group)
+    }
+
     /// Returns all groups.
     pub(crate) fn groups(&self) -> &[Group] {
         &self.groups.all
@@ -79,8 +94,14 @@ impl RulesByEvent {
 }
 
 impl Group {
-    fn new(rules: &[Rule], kind: Option<EventKind>, compiler: &mut Compiler, cache: &mut NecessaryTestsCache) -> Self {
-        compiler.begin(kind);
+    fn new(
+        rules: &[Rule],
+        kind: Option<EventKind>,
+        case: Option<&'static Case>,
+        compiler: &mut Compiler,
+        cache: &mut NecessaryTestsCache,
+    ) -> Self {
+        compiler.begin_case(kind, case);
         let wanted = rules
             .iter()
             .enumerate()
@@ -94,7 +115,7 @@ impl Group {
         }
         let necessary = entries.iter().map(|entry| cache.get(compiler, entry.condition)).collect();
         let index = Index::new(compiler.program(), necessary);
-        Self { entries, index }
+        Self { entries, index, cases: Vec::new() }
     }
 
     /// Returns the rules that can match an event, in order of definition. `found` is a reused buffer.

@@ -4,6 +4,9 @@ use super::super::{Argument, FieldId, FieldRef, Value};
 use super::EventView;
 use crate::event::{Container, Mount, Text};
 
+/// Falco's ID and name for the host.
+pub(super) const HOST: &str = "host";
+
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let started = view.event.process.pid_namespace_started_at.0;
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields depend on the container")]
@@ -25,7 +28,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     match id {
         FieldId::ContainerId | FieldId::ContainerFullId | FieldId::ContainerName | FieldId::ContainerType => {
-            Some(Value::text("host"))
+            Some(Value::text(HOST))
         }
         FieldId::ContainerImage
         | FieldId::ContainerImageRepository

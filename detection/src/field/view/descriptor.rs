@@ -26,8 +26,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         _ => {}
     }
     let fd = view.event.fd.as_ref()?;
-    // As in Falco, -1 for every failed call.
-    let number = if fd.number == AT_FDCWD { fd.number } else { fd.number.max(-1) };
+    let number = number(fd);
     match id {
         FieldId::FdNum => return Some(Value::Signed(number)),
         FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
@@ -54,6 +53,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         _ => return end(fd.socket.as_ref()?, id),
     })
+}
+
+/// Returns the number of the descriptor. As in Falco, it is -1 for every failed call.
+pub(super) fn number(fd: &FileDescriptor) -> i64 {
+    if fd.number == AT_FDCWD { fd.number } else { fd.number.max(-1) }
 }
 
 /// Returns the address for comparisons with networks.
@@ -130,6 +134,7 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
 }
 
 /// Returns the name of the descriptor. It is empty but not missing if the event type has a descriptor.
+#[inline]
 pub(super) fn name(view: EventView<'_>) -> Option<&str> {
     match (&view.event.fd, view.alias) {
         (_, Some(alias)) => Some(alias),
@@ -138,7 +143,8 @@ pub(super) fn name(view: EventView<'_>) -> Option<&str> {
     }
 }
 
-fn raw_name(view: EventView<'_>) -> Option<&str> {
+#[inline]
+pub(super) fn raw_name(view: EventView<'_>) -> Option<&str> {
     match &view.event.fd {
         Some(fd) => Some(&fd.raw_name),
         None => view.schema().has_fd.then_some(""),
@@ -147,11 +153,12 @@ fn raw_name(view: EventView<'_>) -> Option<&str> {
 
 /// Returns the path up to the last slash, or `/`. For a directory returns its own path; `None` if the descriptor is not
 /// a file.
-fn directory(view: EventView<'_>) -> Option<&str> {
+#[inline]
+pub(super) fn directory(view: EventView<'_>) -> Option<&str> {
     let name = name(view)?;
     match view.event.fd.as_ref().and_then(|fd| fd.kind) {
         Some(FdKind::Directory) => Some(name),
-        None | Some(FdKind::File) => Some(match name.rfind('/') {
+        None | Some(FdKind::File) => Some(match last_slash(name) {
             None | Some(0) => "/",
             Some(last) if last + 1 == name.len() => name,
             Some(last) => &name[..last],
@@ -161,11 +168,15 @@ fn directory(view: EventView<'_>) -> Option<&str> {
 }
 
 fn file_name(name: &str) -> &str {
-    match name.rsplit_once('/') {
+    match last_slash(name) {
         None => "/",
-        Some((_, "")) => name,
-        Some((_, file)) => file,
+        Some(last) if last + 1 == name.len() => name,
+        Some(last) => &name[last + 1..],
     }
+}
+
+fn last_slash(name: &str) -> Option<usize> {
+    memchr::memrchr(b'/', name.as_bytes())
 }
 
 fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
@@ -173,7 +184,8 @@ fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
     Some(Value::owned(format!("{container}:{text}")))
 }
 
-fn type_character(view: EventView<'_>) -> Option<&'static str> {
+#[inline]
+pub(super) fn type_character(view: EventView<'_>) -> Option<&'static str> {
     match view.event.fd.as_ref().and_then(|fd| fd.kind) {
         Some(kind) => Some(kind.character()),
         None => view.schema().has_fd.then(|| expected_character(view.event.kind)),

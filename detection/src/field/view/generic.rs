@@ -179,6 +179,7 @@ fn parameter<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Paramet
     }
 }
 
+#[inline]
 pub(super) fn named<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter> {
     view.event.parameters.iter().find(|parameter| parameter.name == name)
 }
@@ -254,6 +255,7 @@ pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
 }
 
 /// Returns the flags of an open call; `None` for other events.
+#[inline]
 pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
     let family = matches!(view.event.kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT);
     if !family {

@@ -71,55 +71,37 @@ impl<'a> EventView<'a> {
         needs_process && self.details().is_some_and(|details| details.without_process)
     }
 
-    /// Returns the texts that conditions use most, without the dispatch by class.
-    #[inline]
-    fn frequent_text(&self, id: FieldId) -> Option<&str> {
-        if self.event.details.is_some() {
+    /// Returns the values that conditions use most, without the dispatch by class.
+    #[inline(always)]
+    fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
+        if self.details().is_some_and(|details| details.without_process) {
             return None;
         }
         let process = &*self.event.process;
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are less frequent")]
-        match id {
-            FieldId::ProcName => Some(&process.name),
-            FieldId::ProcExe => Some(&process.exe),
-            FieldId::ProcExepath => Some(&process.exe_path),
-            FieldId::ProcCmdline => Some(&process.command_line),
-            FieldId::ProcPname => self.event.lineage.first().map(|parent| &*parent.name),
-            FieldId::FdName => descriptor::name(*self),
-            _ => None,
-        }
+        Some(match id {
+            FieldId::ProcName => Value::text(&process.name),
+            FieldId::ProcExe => Value::text(&process.exe),
+            FieldId::ProcExepath => Value::text(&process.exe_path),
+            FieldId::ProcCmdline => Value::text(&process.command_line),
+            FieldId::ProcPname => Value::text(&self.event.lineage.first()?.name),
+            FieldId::ContainerId => Value::text(process.container.as_ref().map_or(container::HOST, |it| &it.id)),
+            FieldId::FdName => Value::text(descriptor::name(*self)?),
+            FieldId::FdNameraw => Value::text(descriptor::raw_name(*self)?),
+            FieldId::FdDirectory => Value::text(descriptor::directory(*self)?),
+            FieldId::FdTypechar => Value::text(descriptor::type_character(*self)?),
+            FieldId::FdNum => Value::Signed(descriptor::number(self.event.fd.as_ref()?)),
+            FieldId::EvtIsOpenRead => Value::Bool(generic::open_flags(*self)? & READ != 0),
+            FieldId::EvtIsOpenWrite => Value::Bool(generic::open_flags(*self)? & WRITE != 0),
+            _ => return None,
+        })
     }
 
-    /// Returns the process and its ancestors, nearest first.
-    fn family(self) -> impl Iterator<Item = &'a Process> {
-        std::iter::once(&*self.event.process).chain(self.event.lineage.iter().map(|process| &**process))
-    }
-}
-
-impl Fields for EventView<'_> {
-    fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
-        if self.lacks_process(field.field().class) {
-            return process::without_process(*self, field.id);
-        }
-        match field.field().class {
-            Class::Event => generic::value(*self, field),
-            Class::Process => process::value(*self, field),
-            Class::User | Class::Group => process::account(*self, field.id),
-            Class::Descriptor => descriptor::value(*self, field),
-            Class::Path => paths::value(*self, field.id),
-            Class::Container => container::value(*self, field),
-            Class::Poll => poll::value(*self, field.id),
-            Class::Kubernetes | Class::KubernetesAudit | Class::Json | Class::Internal => None,
-        }
-    }
-
-    fn any_value(&self, field: &FieldRef, mut test: impl FnMut(&Value<'_>) -> bool) -> bool {
+    /// The same as [`Fields::any_value`], for any field.
+    fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         let ends = || {
             self.event.fd.as_ref().and_then(|fd| fd.socket.as_ref()).into_iter().flat_map(|it| [it.local, it.remote])
         };
-        if let Some(text) = self.frequent_text(field.id) {
-            return test(&Value::text(text));
-        }
         match (field.id, &field.argument) {
             // Falco writes outputs of captures when the event already counts as the previous one. Conditions are not
             // affected.
@@ -162,7 +144,38 @@ impl Fields for EventView<'_> {
             (FieldId::ProcEnv, Argument::None) if !self.lacks_process(Class::Process) => {
                 process::test_environment(&self.event.process, test)
             }
-            _ => self.value(field).is_some_and(|value| test(&value)),
+            _ => self.value(field).as_ref().is_some_and(test),
+        }
+    }
+
+    /// Returns the process and its ancestors, nearest first.
+    fn family(self) -> impl Iterator<Item = &'a Process> {
+        std::iter::once(&*self.event.process).chain(self.event.lineage.iter().map(|process| &**process))
+    }
+}
+
+impl Fields for EventView<'_> {
+    fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
+        if self.lacks_process(field.field().class) {
+            return process::without_process(*self, field.id);
+        }
+        match field.field().class {
+            Class::Event => generic::value(*self, field),
+            Class::Process => process::value(*self, field),
+            Class::User | Class::Group => process::account(*self, field.id),
+            Class::Descriptor => descriptor::value(*self, field),
+            Class::Path => paths::value(*self, field.id),
+            Class::Container => container::value(*self, field),
+            Class::Poll => poll::value(*self, field.id),
+            Class::Kubernetes | Class::KubernetesAudit | Class::Json | Class::Internal => None,
+        }
+    }
+
+    #[inline]
+    fn any_value(&self, field: &FieldRef, mut test: impl FnMut(&Value<'_>) -> bool) -> bool {
+        match &self.frequent_value(field.id) {
+            Some(value) => test(value),
+            None => self.any_other_value(field, &mut test),
         }
     }
 
