@@ -214,3 +214,23 @@ pub struct FileDescriptor {
     /// Addresses and protocol of an IP socket.
     pub socket: Option<Socket>,
 }
+
+impl FileDescriptor {
+    /// Creates a descriptor of which only number and names are known.
+    #[inline]
+    pub fn named(number: i64, name: Text, raw_name: Text) -> Self {
+        Self {
+            number,
+            kind: None,
+            name,
+            raw_name,
+            aliases: SmallVec::new(),
+            device: 0,
+            inode: 0,
+            upper_layer: false,
+            lower_layer: false,
+            name_changed: false,
+            socket: None,
+        }
+    }
+}

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::{FdKind, L4Protocol, Text};
 
 /// Names of flags or enumeration values, in the order in which Falco prints them.
@@ -24,8 +22,8 @@ pub struct Parameter {
     pub value: ParameterValue,
 }
 
-/// The parameters of an event in Falco's order.
-pub type Parameters = SmallVec<[Parameter; 8]>;
+/// The parameters of an event in Falco's order. One allocation costs less than moving them with the event.
+pub type Parameters = Vec<Parameter>;
 
 /// The value of a parameter, with the data for its raw and its resolved text.
 #[derive(Debug, Clone)]

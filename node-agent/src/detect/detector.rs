@@ -156,13 +156,14 @@ impl Detector {
         }
     }
 
-    fn evaluate_or_delay(&mut self, event: Event) {
-        let event = if self.enricher.awaits_metadata(&event) { self.pending.delay(event) } else { Some(event) };
-        if let Some(mut event) = event {
-            // The name service may have answered since the event was built.
-            self.enricher.complete_names(&mut event);
-            self.engines.evaluate(event);
+    fn evaluate_or_delay(&mut self, mut event: Event) {
+        if self.enricher.awaits_metadata(&event) {
+            let Some(due) = self.pending.delay(event) else { return };
+            event = due;
         }
+        // The name service may have answered since the event was built.
+        self.enricher.complete_names(&mut event);
+        self.engines.evaluate(event);
     }
 
     fn evaluate_ready(&mut self) -> Vec<Alert> {

@@ -78,6 +78,7 @@ impl EnginePool {
     }
 
     /// Adds the next event. It is evaluated before [`EnginePool::finish`] returns.
+    #[inline]
     pub fn evaluate(&mut self, event: Event) {
         match &mut self.workers {
             None => self.engine.evaluate(&event, &mut self.alerts),

@@ -19,7 +19,8 @@ const CONTAINERS_MAX: usize = 512;
 const RELOAD_NS: u64 = 1_000_000_000;
 
 /// Falco's name for an ID without an entry.
-static NOT_AVAILABLE: LazyLock<Text> = LazyLock::new(|| "<NA>".into());
+const NO_NAME: &str = "<NA>";
+static NOT_AVAILABLE: LazyLock<Text> = LazyLock::new(|| NO_NAME.into());
 
 /// Selects the users and groups of the host or of a container.
 #[derive(Debug, Clone)]
@@ -158,7 +159,7 @@ fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
 
 /// Returns whether a valid ID has no name.
 pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
-    id != u32::MAX && *name == **NOT_AVAILABLE
+    id != u32::MAX && name == NO_NAME
 }
 
 /// ID 0 is `root` even without an entry.

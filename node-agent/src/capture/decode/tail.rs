@@ -13,12 +13,18 @@ pub(super) fn is_cut(span: Span) -> bool {
     span.length & abi::SPAN_CUT != 0
 }
 
+/// Returns an empty text without an allocation. A record can contain thousands of them.
 pub(super) fn empty() -> Text {
-    "".into()
+    Text::default()
 }
 
 pub(super) fn lossy(bytes: &[u8]) -> Text {
-    String::from_utf8_lossy(bytes).into()
+    // The strict conversion is much faster for valid text.
+    match str::from_utf8(bytes) {
+        Ok("") => empty(),
+        Ok(text) => text.into(),
+        Err(_) => String::from_utf8_lossy(bytes).into(),
+    }
 }
 
 /// The bytes after the fixed part of a record. A span outside of them is treated as empty.
@@ -44,10 +50,7 @@ impl<'a> Tail<'a> {
         if bytes.is_empty() {
             return Vec::new();
         }
-        // Empty strings cost only one byte in the record, so they share one allocation.
-        let empty = lossy(b"");
-        let text = |bytes: &[u8]| if bytes.is_empty() { Text::clone(&empty) } else { lossy(bytes) };
-        bytes.strip_suffix(b"\0").unwrap_or(bytes).split(|byte| *byte == 0).map(text).collect()
+        bytes.strip_suffix(b"\0").unwrap_or(bytes).split(|byte| *byte == 0).map(lossy).collect()
     }
 
     /// Builds an absolute path from components that were written from the leaf to the root.

@@ -263,7 +263,8 @@ impl Enricher {
         }
         let process = self.process_of(id, kernel_event);
         let lineage = self.processes.lineage(id);
-        let (built, path_aliases) = self.build(kind, process.clone(), &lineage, kernel_event)?;
+        let mut path_aliases = Vec::new();
+        let built = self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?;
         if !is_required {
             return None;
         }
@@ -318,11 +319,12 @@ impl Enricher {
     fn build(
         &mut self,
         kind: EventKind,
-        process: Arc<Process>,
+        process: &Arc<Process>,
         lineage: &[Arc<Process>],
         kernel_event: &KernelEvent,
-    ) -> Option<(Built, Vec<PathAlias>)> {
-        let scope = self.scope_of(&process);
+        aliases: &mut Vec<PathAlias>,
+    ) -> Option<Built> {
+        let scope = self.scope_of(process);
         let mut context = ParameterContext {
             process,
             lineage,
@@ -335,8 +337,7 @@ impl Enricher {
             host: self.host.as_mut(),
             now_ns: kernel_event.boot_ns,
         };
-        let mut aliases = Vec::new();
-        let built = match &kernel_event.data {
+        Some(match &kernel_event.data {
             KernelEventData::Exec(exec) => parameters::exec(kind, exec, &mut context),
             KernelEventData::Fork(fork) => parameters::fork(kind, fork, &mut context),
             KernelEventData::Exit(exit) => parameters::exit(exit, &mut context),
@@ -344,7 +345,7 @@ impl Enricher {
             KernelEventData::Network(call) => parameters::network(kind, call, &mut context),
             KernelEventData::Path(call) => {
                 if self.resolves_paths && call.result >= 0 {
-                    aliases = parameters::path_aliases(kind, call, &mut context);
+                    *aliases = parameters::path_aliases(kind, call, &mut context);
                 }
                 parameters::path_call(kind, call, &mut context)
             }
@@ -352,8 +353,7 @@ impl Enricher {
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
             KernelEventData::Cgroup(_) => return None,
-        };
-        Some((built, aliases))
+        })
     }
 }
 

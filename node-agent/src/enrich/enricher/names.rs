@@ -20,12 +20,12 @@ impl Enricher {
     /// Returns whether the name service has not yet answered for an ID in the event.
     pub(super) fn awaits_names(&self, event: &Event) -> bool {
         let Some(service) = self.options.name_service.filter(|service| service.has_pending()) else { return false };
-        unnamed(event).any(|id| service.is_pending(id)) && matches!(self.scope_of(&event.process), AccountScope::Host)
+        any_unnamed(event, |id| service.is_pending(id)) && matches!(self.scope_of(&event.process), AccountScope::Host)
     }
 
     /// Looks for the names that an event lacks, and stores them in the process table.
     pub(super) fn find_missing_names(&mut self, id: ProcessInstance, event: &mut Event, now_ns: u64) {
-        if unnamed(event).next().is_none() {
+        if !any_unnamed(event, |_| true) {
             return;
         }
         let scope = self.scope_of(&event.process);
@@ -38,7 +38,7 @@ impl Enricher {
 
     /// Adds the names that have become known to an event. Returns whether there are any.
     pub fn complete_names(&self, event: &mut Event) -> bool {
-        if !unnamed(event).any(|id| self.accounts.find(&self.scope_of(&event.process), id).is_some()) {
+        if !any_unnamed(event, |id| self.accounts.find(&self.scope_of(&event.process), id).is_some()) {
             return false;
         }
         self.current_names(&event.process).apply(Arc::make_mut(&mut event.process));
@@ -81,21 +81,18 @@ impl Enricher {
     }
 }
 
-/// Returns the IDs without a name in the process and in the parameters.
-fn unnamed(event: &Event) -> impl Iterator<Item = AccountId> {
-    let user = |id, name: &str| is_unnamed(id, name).then_some(AccountId::User(id));
-    let group = |id, name: &str| is_unnamed(id, name).then_some(AccountId::Group(id));
+/// Calls `test` with the IDs without a name in the process and in the parameters, until it returns true.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other values are no accounts")]
+fn any_unnamed(event: &Event, test: impl Fn(AccountId) -> bool) -> bool {
+    let user = |id, name: &str| is_unnamed(id, name) && test(AccountId::User(id));
+    let group = |id, name: &str| is_unnamed(id, name) && test(AccountId::Group(id));
     let process = &event.process;
-    let of_process = [
-        user(process.user.id, &process.user.name),
-        user(process.login_user.id, &process.login_user.name),
-        group(process.group.id, &process.group.name),
-    ];
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other values are no accounts")]
-    let of_parameters = event.parameters.iter().map(move |parameter| match &parameter.value {
-        ParameterValue::Uid { id, name: Some(name) } => user(*id, name),
-        ParameterValue::Gid { id, name: Some(name) } => group(*id, name),
-        _ => None,
-    });
-    of_process.into_iter().chain(of_parameters).flatten()
+    user(process.user.id, &process.user.name)
+        || user(process.login_user.id, &process.login_user.name)
+        || group(process.group.id, &process.group.name)
+        || event.parameters.iter().any(|parameter| match &parameter.value {
+            ParameterValue::Uid { id, name: Some(name) } => user(*id, name),
+            ParameterValue::Gid { id, name: Some(name) } => group(*id, name),
+            _ => false,
+        })
 }

@@ -1,6 +1,5 @@
 //! Events of dup, dup2, dup3 and fcntl(F_DUPFD).
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{FCNTL_COMMANDS, FILE_FLAGS, ppm_descriptor_flags, ppm_fcntl_command};
 use tiercel_detection::event::{Descriptors, EventKind, FileDescriptor, Parameters, Trust, kinds};
 
@@ -51,15 +50,15 @@ fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Para
     let source = |name| if dup.result < 0 { plain_fd(name, old) } else { used_fd(name, old, fd) };
     let target = || used_fd("newfd", i64::from(int(dup.arguments[1])), fd);
     match kind {
-        kinds::DUP2 => smallvec![res, source("oldfd"), target()],
+        kinds::DUP2 => vec![res, source("oldfd"), target()],
         kinds::DUP3 => {
             let bits = ppm_descriptor_flags(word(dup.arguments[2]));
-            smallvec![res, source("oldfd"), target(), flags("flags", bits, FILE_FLAGS)]
+            vec![res, source("oldfd"), target(), flags("flags", bits, FILE_FLAGS)]
         }
         kinds::FCNTL => {
             let command = ppm_fcntl_command(dup.arguments[1]);
-            smallvec![res, source("fd"), choice("cmd", command, FCNTL_COMMANDS), hex("arg", dup.arguments[2])]
+            vec![res, source("fd"), choice("cmd", command, FCNTL_COMMANDS), hex("arg", dup.arguments[2])]
         }
-        _ => smallvec![res, source("oldfd")],
+        _ => vec![res, source("oldfd")],
     }
 }

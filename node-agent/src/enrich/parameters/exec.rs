@@ -1,11 +1,13 @@
 //! Events of execve and execveat.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{EXECVE_FLAGS, ppm_execve_flags};
 use tiercel_detection::event::{EventKind, Parameter, ParameterValue, Parameters, Process, Text, Trust, kinds};
 
 use super::{Built, ParameterContext, bytes, empty, errno, flags, hex, parameter, text, unsigned};
 use crate::capture::kernel_event::Exec;
+
+/// Number of parameters of execve, which has the most.
+const PARAMETERS_MAX: usize = 31;
 
 /// Builds the event of an exec. As in Falco, a successful execveat is an execve.
 pub(in crate::enrich) fn exec(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Built {
@@ -21,7 +23,7 @@ pub(in crate::enrich) fn exec(kind: EventKind, exec: &Exec, context: &mut Parame
 }
 
 fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Parameters {
-    let process = context.process.clone();
+    let process = context.process;
     let succeeded = exec.result >= 0;
     let exe = if succeeded { process.exe.clone() } else { exec.filename.clone() };
     let arguments: &[Text] = if succeeded { &process.arguments } else { &[] };
@@ -32,7 +34,7 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
         unsigned("tty", u64::from(process.tty)),
         context.pid("vpgid", process.virtual_group_id),
         context.user("loginuid", process.login_user.id),
-        flags("flags", execve_flags(&process), EXECVE_FLAGS),
+        flags("flags", execve_flags(process), EXECVE_FLAGS),
         hex("cap_inheritable", process.capabilities.inheritable),
         hex("cap_permitted", process.capabilities.permitted),
         hex("cap_effective", process.capabilities.effective),
@@ -57,8 +59,9 @@ pub(super) fn process_parameters(
     arguments: &[Text],
     context: &mut ParameterContext<'_>,
 ) -> Parameters {
-    let process = context.process.clone();
-    let mut list: Parameters = smallvec![
+    let process = context.process;
+    let mut list = Parameters::with_capacity(PARAMETERS_MAX);
+    list.extend([
         result,
         text("exe", exe),
         bytes("args", &join_zero_terminated(arguments)),
@@ -66,7 +69,7 @@ pub(super) fn process_parameters(
         context.own_pid("pid", i64::from(process.key.pid)),
         context.pid("ptid", process.parent_pid),
         text("cwd", process.cwd.clone()),
-    ];
+    ]);
     list.extend(["fdlimit", "pgft_maj", "pgft_min", "vm_size", "vm_rss", "vm_swap"].map(empty));
     list.extend([text("comm", process.name.clone()), text("cgroups", process.cgroup.clone())]);
     list

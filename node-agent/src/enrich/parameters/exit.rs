@@ -1,6 +1,5 @@
 //! Events of exited threads.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::SIGNALS;
 use tiercel_detection::event::{Trust, kinds};
 
@@ -15,7 +14,7 @@ pub(in crate::enrich) fn exit(exit: &Exit, context: &mut ParameterContext<'_>) -
     Built {
         kind: kinds::PROCEXIT,
         result: Some(i64::from(exit.code)),
-        parameters: smallvec![
+        parameters: vec![
             errno("status", i64::from(exit.code)),
             errno("ret", i64::from(exit.code >> 8 & 0xff)),
             choice("sig", signal, SIGNALS),

@@ -1,8 +1,8 @@
 //! The `fd.*` fields of files.
 
-use tiercel_detection::event::{FdKind, FileDescriptor, Text};
+use tiercel_detection::event::{FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue, Text};
 
-use super::{AT_FDCWD, EMPTY, ParameterContext, unknown_descriptor};
+use super::{AT_FDCWD, EMPTY, ParameterContext, parameter, unknown_descriptor};
 use crate::capture::kernel_event::{FileObject, UserPath};
 use crate::enrich::path;
 
@@ -66,13 +66,21 @@ pub(super) fn add_alias(fd: &mut FileDescriptor, alias: &Text) {
     }
 }
 
-/// Returns the `fd.*` fields of a directory argument. Its path is captured only if the other path is relative.
+/// Returns the `fd.*` fields of a directory argument.
 pub(super) fn directory_descriptor(path: &UserPath) -> FileDescriptor {
-    let fd = unknown_descriptor(i64::from(path.directory_fd));
-    if path.directory_fd == AT_FDCWD || path.directory.is_empty() {
-        return fd;
-    }
-    FileDescriptor { kind: Some(FdKind::Directory), name: path.directory.clone(), ..fd }
+    let (kind, name) = directory(path.directory_fd, &path.directory);
+    FileDescriptor { kind, name, ..unknown_descriptor(path.directory_fd.into()) }
+}
+
+/// Creates a parameter for a directory argument.
+pub(super) fn directory_parameter(name: &'static str, fd: i32, path: &Text) -> Parameter {
+    let (kind, path) = directory(fd, path);
+    parameter(name, ParameterValue::Fd { number: fd.into(), kind, protocol: L4Protocol::Unknown, name: path })
+}
+
+/// Returns type and name of a directory argument. Its path is captured only if the other path is relative.
+fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
+    if fd == AT_FDCWD || path.is_empty() { (None, EMPTY.clone()) } else { (Some(FdKind::Directory), path.clone()) }
 }
 
 /// Returns an absolute path. A relative one refers to the captured directory, or else to the current directory.

@@ -22,7 +22,7 @@ pub(in crate::enrich) fn fork(kind: EventKind, fork: &Fork, context: &mut Parame
 }
 
 fn parameters(fork: &Fork, context: &mut ParameterContext<'_>) -> Parameters {
-    let process = context.process.clone();
+    let process = context.process;
     let bits = if fork.child_tid == fork.child_pid { 0 } else { CLONE_THREAD };
     let result = context.pid("res", i64::from(fork.child_tid));
     let mut list = process_parameters(result, process.exe.clone(), &process.arguments, context);

@@ -66,7 +66,7 @@ fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
 
 /// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
 fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
-    let family = context.lineage.iter().rev().chain([&context.process]);
+    let family = context.lineage.iter().rev().chain([context.process]);
     let same_mounts = family.filter(|process| process.mount_namespace == context.process.mount_namespace);
     let pids: Vec<u32> = same_mounts.map(|process| process.key.pid).collect();
     context.host.resolve(&pids, whole)

@@ -50,7 +50,7 @@ static EMPTY: LazyLock<Text> = LazyLock::new(|| "".into());
 #[derive(Debug)]
 pub(super) struct ParameterContext<'a> {
     /// The process, including the effect of the event.
-    pub(super) process: Arc<Process>,
+    pub(super) process: &'a Arc<Process>,
     /// Its ancestors, parent first.
     pub(super) lineage: &'a [Arc<Process>],
     /// Host thread ID.
@@ -177,7 +177,7 @@ fn path(name: &'static str, given: &Text, absolute: impl FnOnce() -> Text) -> Pa
 
 /// Returns the `fd.*` fields of a file descriptor whose file is unknown.
 fn unknown_descriptor(number: i64) -> FileDescriptor {
-    FileDescriptor { number, name: EMPTY.clone(), raw_name: EMPTY.clone(), ..FileDescriptor::default() }
+    FileDescriptor::named(number, EMPTY.clone(), EMPTY.clone())
 }
 
 /// Returns the `fd.*` fields of a call that failed to create a file descriptor.

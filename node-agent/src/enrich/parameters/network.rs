@@ -1,6 +1,5 @@
 //! Events of system calls on sockets.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{FILE_FLAGS, SHUTDOWN_HOW, SOCKET_FAMILIES, ppm_descriptor_flags};
 use tiercel_detection::event::{
     Endpoint, EventKind, FileDescriptor, L4Protocol, Parameter, Parameters, Role, Text, Trust, kinds,
@@ -67,7 +66,7 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         _ => no_descriptor(),
     };
     let [domain, kind, protocol, ..] = call.arguments.map(word);
-    let parameters = smallvec![
+    let parameters = vec![
         new_fd("fd", call.result, &fd),
         choice("domain", u64::from(domain), SOCKET_FAMILIES),
         unsigned("type", u64::from(kind)),
@@ -84,10 +83,7 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
     let address = text_or_empty("addr", call.given.as_ref());
     let Some(socket) = &call.socket else {
         let fd = unknown_descriptor(number);
-        return (
-            smallvec![errno("res", call.result), text_or_null("tuple", None), used_fd("fd", number, &fd), address],
-            fd,
-        );
+        return (vec![errno("res", call.result), text_or_null("tuple", None), used_fd("fd", number, &fd), address], fd);
     };
     let requested = sockets::endpoint(call.given.as_ref());
     let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
@@ -109,7 +105,7 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
     if connected {
         fd.name_changed = set_state(socket, state, context);
     }
-    (smallvec![errno("res", call.result), text_or_null("tuple", tuple), used_fd("fd", number, &fd), address], fd)
+    (vec![errno("res", call.result), text_or_null("tuple", tuple), used_fd("fd", number, &fd), address], fd)
 }
 
 /// Sets the state of a socket; returns whether its peer has changed.
@@ -131,7 +127,7 @@ fn accept(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -
         }
         _ => (no_descriptor(), None),
     };
-    let mut parameters: Parameters = smallvec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
+    let mut parameters: Parameters = vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
     if kind == kinds::ACCEPT4 {
         parameters.push(hex("flags", u64::from(word(call.arguments[3]))));
@@ -161,7 +157,7 @@ fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, File
         }
     }
     let address = text_or_empty("addr", given);
-    (smallvec![errno("res", call.result), address, used_fd("fd", number, &fd)], fd)
+    (vec![errno("res", call.result), address, used_fd("fd", number, &fd)], fd)
 }
 
 fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
@@ -177,7 +173,7 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         },
     );
     let backlog = signed("backlog", i64::from(int(call.arguments[1])));
-    (smallvec![errno("res", call.result), used_fd("fd", number, &fd), backlog], fd)
+    (vec![errno("res", call.result), used_fd("fd", number, &fd), backlog], fd)
 }
 
 fn send(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
@@ -199,8 +195,8 @@ fn send(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> 
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
     let parameters = match kind {
-        kinds::SENDMMSG => smallvec![res, number, size, data, tuple],
-        _ => smallvec![res, data, number, size, tuple],
+        kinds::SENDMMSG => vec![res, number, size, data, tuple],
+        _ => vec![res, data, number, size, tuple],
     };
     (parameters, fd)
 }
@@ -216,9 +212,9 @@ fn receive(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) 
     let tuple = text_or_null("tuple", tuple);
     let control = || text_or_null("msgcontrol", None);
     let parameters = match kind {
-        kinds::RECVFROM => smallvec![res, data, tuple, number, size],
-        kinds::RECVMSG => smallvec![res, size, data, tuple, control(), number],
-        _ => smallvec![res, number, size, data, tuple, control()],
+        kinds::RECVFROM => vec![res, data, tuple, number, size],
+        kinds::RECVMSG => vec![res, size, data, tuple, control(), number],
+        _ => vec![res, number, size, data, tuple, control()],
     };
     (parameters, fd)
 }
@@ -258,13 +254,9 @@ fn other(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) ->
     let number = i64::from(call.fd);
     let parameters = match kind {
         kinds::SHUTDOWN => {
-            smallvec![
-                errno("res", call.result),
-                used_fd("fd", number, &fd),
-                choice("how", call.arguments[1], SHUTDOWN_HOW),
-            ]
+            vec![errno("res", call.result), used_fd("fd", number, &fd), choice("how", call.arguments[1], SHUTDOWN_HOW)]
         }
-        _ => smallvec![errno("res", call.result), used_fd("fd", number, &fd)],
+        _ => vec![errno("res", call.result), used_fd("fd", number, &fd)],
     };
     (parameters, fd)
 }

@@ -1,6 +1,5 @@
 //! Events of open, openat, openat2, creat and open_by_handle_at.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{
     CREAT_FLAGS, FILE_FLAGS, OPENAT2_FLAGS, ppm_creat_flags, ppm_open_flags, ppm_openat2_resolve,
 };
@@ -8,10 +7,9 @@ use tiercel_detection::event::{
     EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Text, Trust, kinds,
 };
 
-use super::{
-    Built, ParameterContext, files, flags, hex, links, new_fd, no_descriptor, parameter, path, unsigned, used_fd,
-};
-use crate::capture::kernel_event::{FileObject, Open, UserPath};
+use super::{Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, unsigned};
+use crate::capture::kernel_event::{Open, UserPath};
+use crate::enrich::path::is_clean;
 
 /// `O_CREAT`, `O_DIRECTORY`, and the bit that distinguishes `O_TMPFILE` from the latter.
 const O_CREAT: u32 = 0o100;
@@ -21,37 +19,47 @@ const O_TMPFILE: u32 = 0o20_000_000;
 /// System call number of creat.
 const CREAT: u32 = 85;
 
+/// Number of parameters of openat2, which has the most.
+const PARAMETERS_MAX: usize = 8;
+
 /// Builds the event of an open.
 pub(in crate::enrich) fn open(kind: EventKind, open: &Open, context: &mut ParameterContext<'_>) -> Built {
-    let given =
-        UserPath { directory_fd: open.directory_fd, directory: open.directory.clone(), given: open.given.clone() };
-    let absolute = match &open.file {
-        Some(file) if kind == kinds::OPEN_BY_HANDLE_AT => file.path.clone(),
-        _ => files::absolute(&given, context),
-    };
-    let mut fd = descriptor(kind, open, absolute, context);
+    let (name, raw_name) = names(kind, open, context);
+    let mut fd = FileDescriptor::named(-1, name, raw_name);
+    describe(&mut fd, open, context);
     let is_certain = open.file.is_some() && !open.uncertain;
     // The kernel reports no file for an io_uring request without completion, or if the descriptor was closed at once.
     if open.result >= 0
         && !is_certain
-        && let Some(file) = links::opened_file(&given, context)
+        && let Some(file) = links::opened_file(&given(open), context)
     {
         files::add_aliases(&mut fd, &file, context);
     }
     Built {
         kind,
         result: Some(open.result),
-        parameters: parameters(kind, open, &given, &fd),
+        parameters: parameters(kind, open, &fd),
         fd: Some(fd),
         trust: if is_certain { Trust::Kernel } else { Trust::User },
     }
 }
 
-fn descriptor(kind: EventKind, open: &Open, name: Text, context: &mut ParameterContext<'_>) -> FileDescriptor {
-    let mut fd = FileDescriptor { name, ..no_descriptor() };
-    if kind != kinds::OPEN_BY_HANDLE_AT {
-        fd.raw_name = files::raw_name(&open.given);
+fn given(open: &Open) -> UserPath {
+    UserPath { directory_fd: open.directory_fd, directory: open.directory.clone(), given: open.given.clone() }
+}
+
+/// Returns `fd.name` and `fd.nameraw`.
+fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text, Text) {
+    let absolute = || files::absolute(&given(open), context);
+    match kind {
+        kinds::OPEN_BY_HANDLE_AT => (open.file.as_ref().map_or_else(absolute, |file| file.path.clone()), EMPTY.clone()),
+        _ if is_clean(&open.given) => (open.given.clone(), open.given.clone()),
+        _ => (absolute(), files::raw_name(&open.given)),
     }
+}
+
+/// Adds the result of the call to the descriptor.
+fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext<'_>) {
     if open.result >= 0 {
         fd.number = open.result;
         fd.kind = Some(if open.flags & O_DIRECTORY != 0 { FdKind::Directory } else { FdKind::File });
@@ -61,43 +69,35 @@ fn descriptor(kind: EventKind, open: &Open, name: Text, context: &mut ParameterC
         fd.inode = file.inode;
         fd.upper_layer = file.upper_layer;
         fd.lower_layer = file.lower_layer;
-        files::add_aliases(&mut fd, file, context);
+        files::add_aliases(fd, file, context);
     }
     if let Some(origin) = &open.origin {
-        files::add_alias(&mut fd, origin);
+        files::add_alias(fd, origin);
     }
-    fd
 }
 
-fn parameters(kind: EventKind, open: &Open, given: &UserPath, fd: &FileDescriptor) -> Parameters {
-    let nothing = FileObject::default();
-    let file = open.file.as_ref().unwrap_or(&nothing);
-    let bits = ppm_open_flags(open.flags, open.created, file.upper_layer, file.lower_layer);
-    let dirfd = files::directory_descriptor(given);
-    let mut list = smallvec![new_fd("fd", open.result, fd)];
+fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
+    let bits = || flags("flags", ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer), FILE_FLAGS);
+    let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
+    let name = || path("name", &open.given, || fd.name.clone());
+    let mut list = Parameters::with_capacity(PARAMETERS_MAX);
+    list.push(new_fd("fd", open.result, fd));
     match kind {
         kinds::OPEN_BY_HANDLE_AT => list.extend([
-            used_fd("mountfd", i64::from(open.directory_fd), &dirfd),
-            flags("flags", bits, FILE_FLAGS),
+            directory("mountfd"),
+            bits(),
             parameter("path", ParameterValue::Path { given: fd.name.clone(), resolved: None }),
         ]),
-        kinds::CREAT => list.extend([path("name", &given.given, || fd.name.clone()), mode(open)]),
-        kinds::OPEN => {
-            list.extend([path("name", &given.given, || fd.name.clone()), flags("flags", bits, FILE_FLAGS), mode(open)])
-        }
-        _ => list.extend([
-            used_fd("dirfd", i64::from(open.directory_fd), &dirfd),
-            path("name", &given.given, || fd.name.clone()),
-            flags("flags", bits, FILE_FLAGS),
-            mode(open),
-        ]),
+        kinds::CREAT => list.extend([name(), mode(open)]),
+        kinds::OPEN => list.extend([name(), bits(), mode(open)]),
+        _ => list.extend([directory("dirfd"), name(), bits(), mode(open)]),
     }
     if kind == kinds::OPENAT2 {
         list.push(flags("resolve", ppm_openat2_resolve(u64::from(open.resolve)), OPENAT2_FLAGS));
     }
-    list.extend([hex("dev", file.device), unsigned("ino", file.inode)]);
+    list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
     if kind == kinds::CREAT {
-        list.push(flags("creat_flags", ppm_creat_flags(file.upper_layer, file.lower_layer), CREAT_FLAGS));
+        list.push(flags("creat_flags", ppm_creat_flags(fd.upper_layer, fd.lower_layer), CREAT_FLAGS));
     }
     list
 }

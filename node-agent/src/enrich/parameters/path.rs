@@ -1,6 +1,5 @@
 //! Events of system calls with one or two paths.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{
     FCHOWNAT_FLAGS, LINKAT_FLAGS, MOUNT_FLAGS, RENAMEAT2_FLAGS, UMOUNT_FLAGS, UNLINKAT_FLAGS, ppm_fchownat_flags,
     ppm_same_flags,
@@ -75,20 +74,20 @@ fn one_path(
 ) -> Parameters {
     let res = errno("res", call.result);
     match kind {
-        kinds::CHDIR => smallvec![res, text("path", call.first.given.clone())],
-        kinds::FCHDIR => smallvec![res, descriptor_parameter("fd", fd)],
-        kinds::UNLINKAT => smallvec![
+        kinds::CHDIR => vec![res, text("path", call.first.given.clone())],
+        kinds::FCHDIR => vec![res, descriptor_parameter("fd", fd)],
+        kinds::UNLINKAT => vec![
             res,
             directory("dirfd", &call.first),
             path_parameter("name", &call.first, context),
             same_flags("flags", call, 2, UNLINKAT_FLAGS),
         ],
-        _ => smallvec![res, path_parameter("path", &call.first, context)],
+        _ => vec![res, path_parameter("path", &call.first, context)],
     }
 }
 
 fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
-    let mut list: Parameters = smallvec![errno("res", call.result)];
+    let mut list: Parameters = vec![errno("res", call.result)];
     let relative = kind == kinds::MKDIRAT || kind == kinds::MKNODAT;
     if relative {
         list.push(directory("dirfd", &call.first));
@@ -111,8 +110,8 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
     let old = path_parameter("oldpath", &call.first, context);
     let new = path_parameter("newpath", to, context);
     match kind {
-        kinds::RENAME | kinds::LINK => smallvec![res, old, new],
-        kinds::LINKAT => smallvec![
+        kinds::RENAME | kinds::LINK => vec![res, old, new],
+        kinds::LINKAT => vec![
             res,
             directory("olddir", &call.first),
             old,
@@ -122,7 +121,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
         ],
         _ => {
             let mut list: Parameters =
-                smallvec![res, directory("olddirfd", &call.first), old, directory("newdirfd", to), new];
+                vec![res, directory("olddirfd", &call.first), old, directory("newdirfd", to), new];
             if kind == kinds::RENAMEAT2 {
                 list.push(same_flags("flags", call, 4, RENAMEAT2_FLAGS));
             }
@@ -138,8 +137,8 @@ fn symbolic_link(kind: EventKind, call: &PathCall, context: &ParameterContext<'_
     let target = text("target", call.first.given.clone());
     let path = path_parameter("linkpath", link, context);
     match kind {
-        kinds::SYMLINK => smallvec![res, target, path],
-        _ => smallvec![res, target, directory("linkdirfd", link), path],
+        kinds::SYMLINK => vec![res, target, path],
+        _ => vec![res, target, directory("linkdirfd", link), path],
     }
 }
 
@@ -152,9 +151,9 @@ fn permissions(
     let res = errno("res", call.result);
     let mode = |index| parameter("mode", ParameterValue::Mode(argument(call, index)));
     match kind {
-        kinds::CHMOD => smallvec![res, path_parameter("filename", &call.first, context), mode(1)],
-        kinds::FCHMOD => smallvec![res, descriptor_parameter("fd", fd), mode(1)],
-        _ => smallvec![res, directory("dirfd", &call.first), path_parameter("filename", &call.first, context), mode(2)],
+        kinds::CHMOD => vec![res, path_parameter("filename", &call.first, context), mode(1)],
+        kinds::FCHMOD => vec![res, descriptor_parameter("fd", fd), mode(1)],
+        _ => vec![res, directory("dirfd", &call.first), path_parameter("filename", &call.first, context), mode(2)],
     }
 }
 
@@ -167,8 +166,8 @@ fn ownership(
     let res = errno("res", call.result);
     let id = |name, index| unsigned(name, u64::from(argument(call, index)));
     match kind {
-        kinds::FCHOWN => smallvec![res, descriptor_parameter("fd", fd), id("uid", 1), id("gid", 2)],
-        kinds::FCHOWNAT => smallvec![
+        kinds::FCHOWN => vec![res, descriptor_parameter("fd", fd), id("uid", 1), id("gid", 2)],
+        kinds::FCHOWNAT => vec![
             res,
             directory("dirfd", &call.first),
             path_parameter("pathname", &call.first, context),
@@ -176,7 +175,7 @@ fn ownership(
             id("gid", 3),
             flags("flags", ppm_fchownat_flags(call.arguments[4]), FCHOWNAT_FLAGS),
         ],
-        _ => smallvec![res, path_parameter("path", &call.first, context), id("uid", 1), id("gid", 2)],
+        _ => vec![res, path_parameter("path", &call.first, context), id("uid", 1), id("gid", 2)],
     }
 }
 
@@ -186,7 +185,7 @@ fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
         kinds::MOUNT => {
             let missing = UserPath::default();
             let point = call.second.as_ref().unwrap_or(&missing);
-            smallvec![
+            vec![
                 res,
                 text("dev", call.first.given.clone()),
                 path_parameter("dir", point, context),
@@ -195,9 +194,9 @@ fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
             ]
         }
         kinds::UMOUNT2 => {
-            smallvec![res, path_parameter("name", &call.first, context), same_flags("flags", call, 1, UMOUNT_FLAGS)]
+            vec![res, path_parameter("name", &call.first, context), same_flags("flags", call, 1, UMOUNT_FLAGS)]
         }
-        _ => smallvec![res, path_parameter("name", &call.first, context)],
+        _ => vec![res, path_parameter("name", &call.first, context)],
     }
 }
 
@@ -215,7 +214,7 @@ fn same_flags(name: &'static str, call: &PathCall, index: usize, table: &'static
 }
 
 fn directory(name: &'static str, given: &UserPath) -> Parameter {
-    used_fd(name, i64::from(given.directory_fd), &files::directory_descriptor(given))
+    files::directory_parameter(name, given.directory_fd, &given.directory)
 }
 
 fn descriptor_parameter(name: &'static str, fd: Option<&FileDescriptor>) -> Parameter {

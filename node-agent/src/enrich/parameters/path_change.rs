@@ -1,6 +1,5 @@
 //! Events about paths that were changed during a system call.
 
-use smallvec::smallvec;
 use tiercel_detection::event::{Trust, kinds};
 
 use super::{Built, text, unsigned};
@@ -19,7 +18,7 @@ pub(in crate::enrich) fn path_change(change: &PathChange) -> Built {
     Built {
         kind: kinds::ASYNCEVENT,
         result: Some(change.result),
-        parameters: smallvec![
+        parameters: vec![
             unsigned("plugin_id", 0),
             text("name", NAME),
             text("data", format!("{call} {}", paths.join(", "))),

@@ -1,6 +1,5 @@
 //! Events of system calls with numeric arguments.
 
-use smallvec::smallvec;
 use tiercel_detection::event::flags::{
     BPF_COMMANDS, CLONE_FLAGS, DELETE_MODULE_FLAGS, FILE_FLAGS, FINIT_MODULE_FLAGS, FSCONFIG_CMDS,
     IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS, SIGNALS, SPLICE_FLAGS,
@@ -75,19 +74,19 @@ fn identity(
     let res = errno("res", call.result);
     let [first, second, third, ..] = call.arguments.map(word);
     match kind {
-        kinds::SETUID => smallvec![res, context.user("uid", first)],
-        kinds::SETGID => smallvec![res, context.group("gid", first)],
-        kinds::SETREUID => smallvec![res, context.user("ruid", first), context.user("euid", second)],
-        kinds::SETREGID => smallvec![res, context.group("rgid", first), context.group("egid", second)],
+        kinds::SETUID => vec![res, context.user("uid", first)],
+        kinds::SETGID => vec![res, context.group("gid", first)],
+        kinds::SETREUID => vec![res, context.user("ruid", first), context.user("euid", second)],
+        kinds::SETREGID => vec![res, context.group("rgid", first), context.group("egid", second)],
         kinds::SETRESUID => {
-            smallvec![res, context.user("ruid", first), context.user("euid", second), context.user("suid", third)]
+            vec![res, context.user("ruid", first), context.user("euid", second), context.user("suid", third)]
         }
         kinds::SETRESGID => {
-            smallvec![res, context.group("rgid", first), context.group("egid", second), context.group("sgid", third)]
+            vec![res, context.group("rgid", first), context.group("egid", second), context.group("sgid", third)]
         }
         kinds::CAPSET => {
             let capabilities = context.process.capabilities;
-            smallvec![
+            vec![
                 res,
                 hex("cap_inheritable", capabilities.inheritable),
                 hex("cap_permitted", capabilities.permitted),
@@ -97,13 +96,13 @@ fn identity(
         kinds::SETNS => {
             let number = i64::from(int(call.arguments[0]));
             let target = fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd));
-            smallvec![res, target, flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS)]
+            vec![res, target, flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS)]
         }
-        kinds::UNSHARE => smallvec![res, flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS)],
-        kinds::SETSID => smallvec![context.pid("res", call.result)],
+        kinds::UNSHARE => vec![res, flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS)],
+        kinds::SETSID => vec![context.pid("res", call.result)],
         _ => {
             let [pid, group, ..] = call.arguments.map(int);
-            smallvec![res, context.pid("pid", i64::from(pid)), context.pid("pgid", i64::from(group))]
+            vec![res, context.pid("pid", i64::from(pid)), context.pid("pgid", i64::from(group))]
         }
     }
 }
@@ -118,29 +117,28 @@ fn new_descriptor(
     let made = |name| fd.map_or_else(|| plain_fd(name, call.result), |fd| new_fd(name, call.result, fd));
     let [first, second, third, ..] = call.arguments;
     match kind {
-        kinds::MEMFD_CREATE => smallvec![
+        kinds::MEMFD_CREATE => vec![
             made("fd"),
             text("name", call.text.clone()),
             flags("flags", ppm_same_flags(second, MEMFD_CREATE_FLAGS), MEMFD_CREATE_FLAGS),
         ],
-        kinds::BPF => smallvec![made("fd"), choice("cmd", u64::from(word(first)), BPF_COMMANDS)],
+        kinds::BPF => vec![made("fd"), choice("cmd", u64::from(word(first)), BPF_COMMANDS)],
         kinds::USERFAULTFD => {
-            smallvec![errno("res", call.result), flags("flags", ppm_descriptor_flags(word(first)), FILE_FLAGS)]
+            vec![errno("res", call.result), flags("flags", ppm_descriptor_flags(word(first)), FILE_FLAGS)]
         }
         kinds::PIDFD_OPEN => {
             const O_NONBLOCK: u64 = 0o4000;
             let bits = u64::from(second & O_NONBLOCK != 0);
-            smallvec![made("fd"), context.pid("pid", i64::from(int(first))), flags("flags", bits, PIDFD_OPEN_FLAGS)]
+            vec![made("fd"), context.pid("pid", i64::from(int(first))), flags("flags", bits, PIDFD_OPEN_FLAGS)]
         }
-        kinds::PIDFD_GETFD => smallvec![
+        kinds::PIDFD_GETFD => vec![
             made("fd"),
             plain_fd("pid_fd", i64::from(int(first))),
             plain_fd("target_fd", i64::from(int(second))),
             hex("flags", u64::from(word(third))),
         ],
         _ => {
-            let mut list: Parameters =
-                smallvec![errno("res", call.result), unsigned("entries", u64::from(word(first)))];
+            let mut list: Parameters = vec![errno("res", call.result), unsigned("entries", u64::from(word(first)))];
             list.extend(["sq_entries", "cq_entries"].map(empty));
             list.push(flags("flags", 0, IO_URING_SETUP_FLAGS));
             list.extend(["sq_thread_cpu", "sq_thread_idle", "features"].map(empty));
@@ -156,29 +154,29 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
     let signal = |argument| choice("sig", u64::from(word(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
     match kind {
-        kinds::PTRACE => smallvec![
+        kinds::PTRACE => vec![
             res,
             hex("addr", third),
             hex("data", call.arguments[3]),
             choice("request", ppm_ptrace_request(first), PTRACE_REQUESTS),
             pid("pid", second),
         ],
-        kinds::KILL => smallvec![res, pid("pid", first), signal(second)],
-        kinds::TKILL => smallvec![res, pid("tid", first), signal(second)],
-        kinds::TGKILL => smallvec![res, pid("pid", first), pid("tid", second), signal(third)],
+        kinds::KILL => vec![res, pid("pid", first), signal(second)],
+        kinds::TKILL => vec![res, pid("tid", first), signal(second)],
+        kinds::TGKILL => vec![res, pid("pid", first), pid("tid", second), signal(third)],
         kinds::INIT_MODULE => {
-            smallvec![res, empty("img"), unsigned("length", second), text("uargs", call.text.clone())]
+            vec![res, empty("img"), unsigned("length", second), text("uargs", call.text.clone())]
         }
         kinds::FINIT_MODULE => {
             let number = i64::from(int(first));
-            smallvec![
+            vec![
                 res,
                 fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd)),
                 text("uargs", call.text.clone()),
                 flags("flags", ppm_same_flags(third, FINIT_MODULE_FLAGS), FINIT_MODULE_FLAGS),
             ]
         }
-        kinds::DELETE_MODULE => smallvec![
+        kinds::DELETE_MODULE => vec![
             res,
             text("name", call.text.clone()),
             flags("flags", ppm_delete_module_flags(second), DELETE_MODULE_FLAGS),
@@ -186,7 +184,7 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
         kinds::PRCTL => {
             let named = first == PR_SET_NAME;
             let number = if named { 0 } else { i64::from(int(second)) };
-            smallvec![
+            vec![
                 res,
                 choice("option", first, PRCTL_OPTIONS),
                 if named { text("arg2_str", call.text.clone()) } else { empty("arg2_str") },
@@ -195,7 +193,7 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
         }
         kinds::SPLICE => {
             let number = i64::from(int(third));
-            smallvec![
+            vec![
                 res,
                 plain_fd("fd_in", i64::from(int(first))),
                 fd.map_or_else(|| plain_fd("fd_out", number), |fd| used_fd("fd_out", number, fd)),
@@ -203,7 +201,7 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
                 flags("flags", ppm_same_flags(call.arguments[5], SPLICE_FLAGS), SPLICE_FLAGS),
             ]
         }
-        kinds::FSCONFIG => smallvec![
+        kinds::FSCONFIG => vec![
             res,
             plain_fd("fd", i64::from(int(first))),
             choice("cmd", u64::from(word(second)), FSCONFIG_CMDS),
@@ -212,9 +210,9 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
             empty("value_charbuf"),
             signed("aux", i64::from(int(call.arguments[4]))),
         ],
-        kinds::SECCOMP => smallvec![res, unsigned("op", first), hex("flags", second)],
+        kinds::SECCOMP => vec![res, unsigned("op", first), hex("flags", second)],
         kinds::PROCESS_VM_READV | kinds::PROCESS_VM_WRITEV => {
-            smallvec![signed("res", call.result), pid("pid", first), empty("data")]
+            vec![signed("res", call.result), pid("pid", first), empty("data")]
         }
         _ => Parameters::new(),
     }
