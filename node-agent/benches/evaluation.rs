@@ -1,9 +1,10 @@
-//! Measures the evaluation of real events on one core, by the number of rules, and the cost of enrichment.
+//! Measures the evaluation of real events on one core, by the number of rules, the stages from record to verdict, and
+//! the replay of capture files.
 //!
 //! `cargo bench -p tiercel-agent --bench evaluation`. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and generated
 //! ones up to the number in the row. Events: the capture file in `TIERCEL_BENCH_RECORDING`, a new capture file (as root), or
-//! that of the demo; and the capture files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are CPU times, which other
-//! programs hardly affect, and the best of several rounds.
+//! that of the demo; and the capture files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several
+//! rounds. Except for replays they are CPU times, which other programs hardly affect.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the table is the result")]
 
@@ -15,20 +16,21 @@ mod workload;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
 use anyhow::Context as _;
 use nix::sched::{CpuSet, sched_setaffinity};
+use nix::time::ClockId;
 use nix::unistd::Pid;
 use tiercel_agent::capture::scap::Reader;
-use tiercel_agent::capture::{KernelEvent, KernelOptions, Progress, Scope};
+use tiercel_agent::capture::{KernelOptions, Progress, Scope};
 use tiercel_agent::config::RulesConfig;
 use tiercel_agent::detect::{Detector, LoadedRules, default_threads, rules};
 use tiercel_agent::enrich::scap::CaptureState;
 use tiercel_agent::input::Input;
 use tiercel_agent::recording::Recorder;
+use tiercel_agent::replay::replay;
 use tiercel_detection::{Engine, Event, LoadOptions, Matching, Priority, RuleFile, RuleSet};
 
 #[global_allocator]
@@ -41,16 +43,22 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(150);
 const ROUNDS: u32 = 5;
 
 /// Rounds with one and two threads. There are more of them, so that in one round no other program uses the cores.
-const SCALING_ROUNDS: u32 = 15;
+const SCALING_ROUNDS: u32 = 7;
 
-/// Decoded batches in the queue, as in the agent.
-const BATCHES_MAX: usize = 16;
+/// Recorded events in the measurement of the rules alone.
+const EVALUATED_MAX: usize = 50_000;
+
+/// The `.scap` file in `TIERCEL_COMPAT_DIR` with the most system calls, and the position of its first event.
+const SCAP: (&str, usize) = ("scap/sf-collector/namespaces/setns.scap", 410_156);
+
+/// How often its 9,947 events are repeated, so that the start of the replay does not count.
+const SCAP_REPETITIONS: usize = 100;
 
 /// The workload for a new capture file: process, file and network events, similar to a build, and one event that matches a
 /// rule.
 const WORKLOAD: &str = r#"
 folder=$(mktemp -d)
-for i in $(seq 250); do
+for i in $(seq 1000); do
   cat /etc/hostname /etc/passwd >/dev/null
   ls -l /usr/lib >/dev/null
   echo "$i" >"$folder/$i" && mv "$folder/$i" "$folder/x" && chmod 600 "$folder/x" && rm "$folder/x"
@@ -94,16 +102,14 @@ fn run() -> anyhow::Result<()> {
             evaluate(source, events, set);
         }
     }
+    let official = &sets[..sets.len().min(2)];
     if let Some(recording) = &recording {
-        println!("\n{:<36} {:>9} {:>12} {:>10}", "recorded, 1 core", "events", "events/s", "ns/event");
-        from_records(recording, &sets)?;
-        println!(
-            "\n{:<22} {:>14} {:>14} {:>7} {:>21}",
-            "decode and evaluate", "1 core", "2 cores", "ratio", "two replays at once"
-        );
-        for set in &sets[..sets.len().min(2)] {
-            scaling(recording, set)?;
-        }
+        println!("\n{:<36} {:>12} {:>10} {:>13}", "recorded, 1 core", "events/s", "ns/event", "allocs/event");
+        official.iter().try_for_each(|set| stages(recording, set))?;
+    }
+    println!("\n{:<22} {:>13} {:>13} {:>7} {:>21}", "replay", "1 core", "2 cores", "ratio", "two replays at once");
+    for file in recording.into_iter().chain(long_scap(folder.path())?) {
+        official.iter().try_for_each(|set| scaling(&file, set))?;
     }
     Ok(())
 }
@@ -171,58 +177,56 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     );
 }
 
-/// Measures decoding, enrichment and evaluation of a capture file.
-fn from_records(recording: &Path, sets: &[Rules]) -> anyhow::Result<()> {
-    let records = kernel_events(recording)?;
-    let row = |what: &str, ns: f64| println!("{what:<36} {:>9} {:>12.0} {ns:>10.0}", records.len(), 1e9 / ns);
-    let read = best_ns(records.len(), || {
-        kernel_events(recording).expect("the file was read before");
-    });
-    row("read and decode", read);
-    for Rules { enabled, set } in &sets[..sets.len().min(2)] {
-        let mut spent = [f64::INFINITY; 2];
-        for _ in 0..ROUNDS {
-            // Each replay starts with the initial state of the machine.
-            let Input { mut enricher, .. } = Input::recording(recording)?;
-            enricher.set_event_kinds(set.required_kinds());
-            enricher.set_paths(set.literal_paths());
-            spent[0] = spent[0].min(cpu_ns(records.len(), || {
-                records.iter().for_each(|record| drop(enricher.handle(record)));
-            }));
-            let Input { enricher, context, .. } = Input::recording(recording)?;
-            let mut detector = Detector::new(enricher, set.clone(), context);
-            spent[1] = spent[1].min(cpu_ns(records.len(), || {
-                records.chunks(64).for_each(|batch| drop(detector.handle(batch)));
-            }));
+/// Measures decoding and detection separately, batch by batch as in the agent.
+fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
+    let mut rounds = Vec::new();
+    let mut events = 0.0;
+    for _ in 0..ROUNDS {
+        let Input { mut source, enricher, context, .. } = Input::recording(recording)?;
+        let mut detector = Detector::new(enricher, set.clone(), context);
+        let [mut decode, mut detect] = [Spent::default(); 2];
+        let mut batch = Vec::new();
+        while decode.on(|| source.next_batch(&mut batch))?.events > 0 {
+            detect.on(|| detector.handle(&batch));
+            decode.on(|| batch.clear());
         }
-        row(&format!("enrich for {enabled} rules"), spent[0]);
-        row(&format!("enrich and evaluate, {enabled} rules"), spent[1]);
+        events = detector.counters().received as f64;
+        rounds.push([decode, detect]);
+    }
+    for (stage, name) in ["read and decode", &format!("enrich and evaluate, {enabled} rules")].iter().enumerate() {
+        let best = rounds.iter().map(|round| round[stage]).min_by_key(|spent| spent.time).unwrap_or_default();
+        let ns = best.time.as_nanos() as f64 / events;
+        println!("{name:<36} {:>12.0} {ns:>10.0} {:>13.1}", 1e9 / ns, best.allocations as f64 / events);
     }
     Ok(())
 }
 
-/// Measures the speedup by a second core for a whole replay with the threads of the agent. The rounds alternate, so that other
-/// programs affect all of them alike. Two independent replays show the largest possible speedup on this machine.
-fn scaling(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
-    let records = kernel_events(recording)?.len() as f64;
-    let (mut one, mut two, mut apart) = (f64::INFINITY, f64::INFINITY, f64::INFINITY);
+/// Writes a long `.scap` file; `None` if its source is missing.
+fn long_scap(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let Ok(bytes) = std::fs::read(data_folder().join(SCAP.0)) else { return Ok(None) };
+    let (host, events) = bytes.split_at_checked(SCAP.1).with_context(|| format!("{} is too short", SCAP.0))?;
+    let path = folder.join("bench.scap");
+    std::fs::write(&path, [host, &events.repeat(SCAP_REPETITIONS)].concat())
+        .context("failed to write a capture file")?;
+    Ok(Some(path))
+}
+
+/// Measures a whole replay, and the speedup by a second core. The rounds alternate, so that other programs affect all of them
+/// alike. Two independent replays show the largest possible speedup on this machine.
+fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
+    let rate = |cores: &[usize]| on_cores(cores, || replay_rate(file, set.clone()));
+    let [mut one, mut two, mut apart] = [0.0_f64; 3];
     for _ in 0..SCALING_ROUNDS {
-        one = one.min(on_cores(&[0], || replay(recording, set))?);
-        two = two.min(on_cores(&[0, 1], || replay(recording, set))?);
-        let both = thread::scope(|scope| {
-            [[0], [1]].map(|core| scope.spawn(move || on_cores(&core, || replay(recording, set)))).map(|it| it.join())
+        one = one.max(rate(&[0])?);
+        two = two.max(rate(&[0, 1])?);
+        let [first, second] = thread::scope(|scope| {
+            let threads = [0, 1].map(|core| scope.spawn(move || rate(&[core])));
+            threads.map(|it| it.join().expect("a panic ends the process"))
         });
-        let seconds = both.map(|it| it.expect("a panic ends the process"));
-        apart = apart.min(seconds.into_iter().collect::<anyhow::Result<Vec<_>>>()?.into_iter().fold(0.0, f64::max));
+        apart = apart.max(2.0 * first?.min(second?));
     }
-    println!(
-        "{:<22} {:>10.0} /s {:>10.0} /s {:>7.2} {:>21.2}",
-        format!("{enabled} rules"),
-        records / one,
-        records / two,
-        one / two,
-        2.0 * one / apart
-    );
+    let name = format!(".{}, {enabled} rules", file.extension().unwrap_or_default().display());
+    println!("{name:<22} {one:>10.0} /s {two:>10.0} /s {:>7.2} {:>21.2}", two / one, apart / one);
     Ok(())
 }
 
@@ -237,41 +241,18 @@ fn on_cores<T: Send>(cores: &[usize], work: impl FnOnce() -> anyhow::Result<T> +
     thread::scope(|scope| scope.spawn(confined).join().expect("a panic ends the process"))
 }
 
-/// Replays a capture file. Returns the duration in seconds.
-fn replay(recording: &Path, rules: &RuleSet) -> anyhow::Result<f64> {
-    let Input { mut source, enricher, context, .. } = Input::recording(recording)?;
-    let mut detector = Detector::with_threads(enricher, rules.clone(), context, default_threads());
-    let (batches, decoded) = mpsc::sync_channel(BATCHES_MAX);
+/// Replays a capture file as `tiercel-agent replay` does. Returns the events per second.
+fn replay_rate(file: &Path, rules: RuleSet) -> anyhow::Result<f64> {
     let started = Instant::now();
-    thread::scope(|scope| {
-        scope.spawn(move || {
-            loop {
-                let mut batch = Vec::new();
-                let drained = source.next_batch(&mut batch).expect("the file was validated when it was opened");
-                if batches.send(batch).is_err() || drained.progress == Progress::Finished {
-                    return;
-                }
-            }
-        });
-        decoded.iter().for_each(|batch| drop(detector.handle(&batch)));
-    });
-    Ok(started.elapsed().as_secs_f64())
-}
-
-fn kernel_events(recording: &Path) -> anyhow::Result<Vec<KernelEvent>> {
-    let Input { mut source, .. } = Input::recording(recording)?;
-    let (mut records, mut batch) = (Vec::new(), Vec::new());
-    while source.next_batch(&mut batch)?.progress != Progress::Finished {
-        records.append(&mut batch);
-    }
-    records.append(&mut batch);
-    anyhow::ensure!(!records.is_empty(), "capture file {} is empty", recording.display());
-    Ok(records)
+    let replayed = replay(file, rules, default_threads(), |_| Ok(()))?;
+    Ok(replayed.events as f64 / started.elapsed().as_secs_f64())
 }
 
 fn recorded_events(recording: &Path) -> anyhow::Result<Vec<Event>> {
-    let Input { mut enricher, .. } = Input::recording(recording)?;
-    let records = kernel_events(recording)?;
+    let Input { mut source, mut enricher, .. } = Input::recording(recording)?;
+    let mut records = Vec::new();
+    while records.len() < EVALUATED_MAX && source.next_batch(&mut records)?.progress != Progress::Finished {}
+    anyhow::ensure!(!records.is_empty(), "capture file {} is empty", recording.display());
     Ok(records.iter().filter_map(|record| enricher.handle(record)).collect())
 }
 
@@ -303,31 +284,35 @@ fn best_ns(count: usize, mut pass: impl FnMut()) -> f64 {
     for _ in 0..ROUNDS {
         let started = Instant::now();
         let mut passes = 0_usize;
-        let ns = cpu_ns(1, || {
+        let mut spent = Spent::default();
+        spent.on(|| {
             while started.elapsed() < ROUND_TIME_MIN {
                 pass();
                 passes += 1;
             }
         });
-        best = best.min(ns / passes as f64 / count as f64);
+        best = best.min(spent.time.as_nanos() as f64 / passes as f64 / count as f64);
     }
     best
 }
 
-fn cpu_ns(count: usize, work: impl FnOnce()) -> f64 {
-    let (started, started_cpu) = (Instant::now(), cpu_time());
-    work();
-    let took = match (started_cpu, cpu_time()) {
-        (Some(before), Some(after)) => after - before,
-        _ => started.elapsed(),
-    };
-    took.as_nanos() as f64 / count as f64
+/// CPU time and allocations of this thread.
+#[derive(Clone, Copy, Default)]
+struct Spent {
+    time: Duration,
+    allocations: u64,
 }
 
-/// Returns the CPU time of this thread.
-fn cpu_time() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+impl Spent {
+    /// Runs the work and adds its cost.
+    fn on<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("Linux has this clock"));
+        let before = Self { time: cpu_time(), allocations: counting::allocations() };
+        let result = work();
+        self.time += cpu_time() - before.time;
+        self.allocations += counting::allocations() - before.allocations;
+        result
+    }
 }
 
 fn load(files: Vec<PathBuf>) -> anyhow::Result<LoadedRules> {

@@ -233,6 +233,12 @@ impl RuleSet {
         self.rules.iter().any(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)))
     }
 
+    /// Returns the kinds of events for which an enabled rule reads such a field, in its condition or its output.
+    pub fn kinds_that_read(&self, test: impl Fn(FieldId) -> bool) -> KindSet {
+        let readers = self.rules.iter().filter(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)));
+        readers.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
+    }
+
     /// Returns the absolute paths in the conditions of enabled rules.
     pub fn literal_paths(&self) -> BTreeSet<Text> {
         self.literal_paths.clone()

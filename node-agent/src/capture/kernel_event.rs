@@ -116,8 +116,10 @@ pub struct TaskIdentity {
     /// Start time of the init process of its PID namespace, nanoseconds since boot; 0 if unknown.
     pub pid_namespace_started_boot_ns: u64,
     /// Path of its cgroup in cgroup v2, or that of a v1 controller if v2 has only the root.
+    #[serde(deserialize_with = "text")]
     pub cgroup: Text,
     /// Command name (`comm`).
+    #[serde(deserialize_with = "text")]
     pub name: Text,
 }
 
@@ -209,6 +211,7 @@ pub struct Exit {
 pub struct FileObject {
     /// Path through the mounts, relative to the root of the task's mount namespace. Files outside a directory tree have
     /// a name without a slash: `pipe:[7]`, `socket:[7]`, `ns:[7]`, `memfd:name`, `anon_inode:[eventfd]`.
+    #[serde(deserialize_with = "text")]
     pub path: Text,
     /// The file has been deleted.
     pub deleted: bool,
@@ -242,8 +245,10 @@ pub struct Open {
     /// File descriptor of the directory; -100 for the current directory.
     pub directory_fd: i32,
     /// Path of the directory to which a relative `given` refers; empty if `given` is absolute.
+    #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
+    #[serde(deserialize_with = "text")]
     pub given: Text,
     /// Kernel flags (`O_*`).
     pub flags: u32,
@@ -327,8 +332,10 @@ pub struct UserPath {
     /// File descriptor of the directory; -100 for the current directory.
     pub directory_fd: i32,
     /// Path of the directory to which a relative `given` refers; empty if `given` is absolute.
+    #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
+    #[serde(deserialize_with = "text")]
     pub given: Text,
 }
 
@@ -349,6 +356,7 @@ pub struct PathCall {
     /// root directory.
     pub file: Option<FileObject>,
     /// For mount: the type of the file system.
+    #[serde(deserialize_with = "text")]
     pub text: Text,
 }
 
@@ -371,6 +379,7 @@ pub struct CgroupChange {
     /// Inode number of its directory.
     pub id: u64,
     /// Its path, in the same form as [`TaskIdentity::cgroup`].
+    #[serde(deserialize_with = "text")]
     pub path: Text,
     /// Whether it was created; otherwise it was removed.
     pub created: bool,
@@ -404,6 +413,7 @@ pub struct Scalar {
     /// Raw arguments.
     pub arguments: [u64; 6],
     /// A short text: name of memfd_create and prctl(PR_SET_NAME), parameters of finit_module and init_module.
+    #[serde(deserialize_with = "text")]
     pub text: Text,
     /// The file of a file descriptor argument (setns, finit_module).
     pub file: Option<FileObject>,
@@ -415,4 +425,9 @@ pub struct Scalar {
 /// Reads a member at the end of an event, which older capture files do not contain.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
+}
+
+/// Reads frequent texts of a capture file with at most one allocation; serde would need two.
+fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
+    <&str>::deserialize(deserializer).map(|text| if text.is_empty() { Text::default() } else { text.into() })
 }

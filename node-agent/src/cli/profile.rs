@@ -91,7 +91,7 @@ fn recording(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
 fn capture(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     let (mut reader, metadata) = Reader::open(path)?;
     let mut state = CaptureState::new(&metadata);
-    state.set_event_kinds(profiler.engine.rules().required_kinds());
+    state.set_rules(profiler.engine.rules());
     while let Some(captured) = reader.next_event()? {
         if let Some(event) = state.handle(&captured) {
             profiler.add(event);

@@ -7,20 +7,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use tiercel_agent::capture::Progress;
-use tiercel_agent::capture::scap::{Reader, ScapError};
 use tiercel_agent::config::RulesConfig;
-use tiercel_agent::detect::{Detector, EnginePool, default_threads, rules};
-use tiercel_agent::enrich::scap::CaptureState;
-use tiercel_agent::input::Input;
+use tiercel_agent::detect::{default_threads, rules};
 use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
 use tiercel_detection::{Engine, Matching, OutputContext, Priority, RuleSet, TimeFormat};
 
 use super::{OutputFormat, stdout};
-
-/// Events of a Falco capture file that are evaluated before the alerts are printed.
-const BATCH_EVENTS: usize = 4096;
 
 /// The arguments of `replay`.
 #[derive(Debug, Args)]
@@ -55,30 +48,16 @@ pub(super) fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
     let is_ok = loaded.report.is_ok();
     if is_audit {
         audit_log(arguments, loaded.rules, out)?;
-    } else if Reader::is_capture(&arguments.file)? {
-        capture(arguments, loaded.rules, out)?;
     } else {
-        recording(arguments, loaded.rules, out)?;
+        capture(arguments, loaded.rules, out)?;
     }
     Ok(is_ok)
 }
 
-/// Replays a capture file of Tiercel.
-fn recording(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
-    let Input { mut source, enricher, context, .. } = Input::recording(&arguments.file)?;
-    let mut detector = Detector::with_threads(enricher, rules, context, default_threads());
-    let mut batch = Vec::new();
-    loop {
-        let drained = source.next_batch(&mut batch)?;
-        for alert in detector.handle(&batch) {
-            writeln!(out, "{}", line(&alert, arguments.output.into()))?;
-        }
-        batch.clear();
-        if drained.progress == Progress::Finished {
-            break;
-        }
-    }
-    let dropped = source.drops().dropped();
+/// Replays a capture file.
+fn capture(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
+    let print = |alert| Ok(writeln!(out, "{}", line(&alert, arguments.output.into()))?);
+    let dropped = tiercel_agent::replay::replay(&arguments.file, rules, default_threads(), print)?.dropped;
     if dropped > 0 {
         eprintln!("warning: {dropped} events are missing in this file");
     }
@@ -103,39 +82,4 @@ fn audit_log(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> any
         eprintln!("warning: ignored {} invalid audit events", log.invalid());
     }
     Ok(())
-}
-
-/// Replays a capture file of Falco. For a damaged file, prints the alerts before the damage, then fails.
-fn capture(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
-    let (mut reader, metadata) = Reader::open(&arguments.file)?;
-    let mut state = CaptureState::new(&metadata);
-    state.set_event_kinds(rules.required_kinds());
-    let context = OutputContext {
-        hostname: metadata.machine.hostname.as_str().into(),
-        time_zone: TimeZone::system(),
-        time_format: TimeFormat::default(),
-    };
-    let mut engines = EnginePool::new(rules, context, default_threads());
-    let mut alerts = Vec::new();
-    loop {
-        let more = evaluate_batch(&mut reader, &mut state, &mut engines);
-        engines.finish(&mut alerts);
-        for alert in alerts.drain(..) {
-            writeln!(out, "{}", line(&alert, arguments.output.into()))?;
-        }
-        if !more? {
-            return Ok(());
-        }
-    }
-}
-
-/// Reads and evaluates a batch of events. Returns false at the end of the file.
-fn evaluate_batch(reader: &mut Reader, state: &mut CaptureState, engines: &mut EnginePool) -> Result<bool, ScapError> {
-    for _ in 0..BATCH_EVENTS {
-        let Some(captured) = reader.next_event()? else { return Ok(false) };
-        if let Some(event) = state.handle(&captured) {
-            engines.evaluate(event);
-        }
-    }
-    Ok(true)
 }

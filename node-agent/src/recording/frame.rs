@@ -1,27 +1,22 @@
 //! Frames of a capture file: length, checksum and one value.
 
-use std::io::{self, Read};
+use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::{Damage, HEADER_BYTES, MAGIC, RecordingError, VERSION, VERSION_MIN};
+use super::{Damage, MAGIC, RecordingError, VERSION, VERSION_MIN};
 use crate::capture::KernelEvent;
 use crate::enrich::{Answer, Snapshot};
+use crate::read_buffer::{self, ReadBuffer, word};
 
 /// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000 processes.
 pub(super) const FRAME_BYTES_MAX: u32 = 1 << 30;
 
-/// Memory that is allocated at once, because a corrupt length must not allocate more than the file contains.
-const READ_STEP_BYTES: u64 = 1 << 20;
+/// Size of length and checksum.
+const HEAD_BYTES: usize = 8;
 
-#[derive(Deserialize)]
-pub(super) enum Frame {
-    Snapshot(Snapshot),
-    KernelEvent(KernelEvent),
-    Answer(Answer),
-}
-
-/// The same as [`Frame`], by reference.
+/// The payload of a frame. Its first byte is the position of the variant.
 #[derive(Serialize)]
 pub(super) enum FrameRef<'a> {
     Snapshot(&'a Snapshot),
@@ -29,73 +24,42 @@ pub(super) enum FrameRef<'a> {
     Answer(&'a Answer),
 }
 
-/// Reads frames sequentially.
-pub(super) struct Frames<R> {
-    input: R,
-    offset: u64,
+/// The variants of [`FrameRef`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Snapshot,
+    KernelEvent,
+    Answer,
 }
 
-impl<R: Read> Frames<R> {
-    pub(super) fn begin(mut input: R) -> Result<Self, RecordingError> {
-        let mut magic = [0; MAGIC.len()];
-        let mut version = [0; size_of::<u16>()];
-        let read = input.read_exact(&mut magic).and_then(|()| input.read_exact(&mut version));
-        match read {
-            Ok(()) if magic == MAGIC => {}
-            Ok(()) => return Err(RecordingError::NotARecording),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(RecordingError::NotARecording),
-            Err(error) => return Err(RecordingError::Read(error)),
-        }
-        match u16::from_le_bytes(version) {
-            VERSION_MIN..=VERSION => Ok(Self { input, offset: HEADER_BYTES }),
-            found => Err(RecordingError::Version { found }),
+/// A frame that is not yet verified or decoded.
+pub(super) struct Frame<'a> {
+    offset: u64,
+    checksum: u32,
+    payload: &'a [u8],
+}
+
+impl Frame<'_> {
+    pub(super) fn verify(&self) -> Result<(), RecordingError> {
+        if crc32fast::hash(self.payload) == self.checksum { Ok(()) } else { Err(self.damaged(Damage::Checksum)) }
+    }
+
+    pub(super) fn content(&self) -> Result<Content, RecordingError> {
+        match self.payload.first() {
+            Some(0) => Ok(Content::Snapshot),
+            Some(1) => Ok(Content::KernelEvent),
+            Some(2) => Ok(Content::Answer),
+            Some(_) | None => Err(self.damaged(Damage::Encoding)),
         }
     }
 
-    /// Returns the position of the next frame.
-    pub(super) fn offset(&self) -> u64 {
-        self.offset
-    }
-
-    /// Returns the next frame; `None` at the end of the file.
-    pub(super) fn next(&mut self) -> Result<Option<Frame>, RecordingError> {
-        let head = self.read(8)?;
-        if head.is_empty() {
-            return Ok(None);
-        }
-        let Some((length, checksum)) = split_head(&head) else { return Err(self.damaged(Damage::Cut)) };
-        if length > FRAME_BYTES_MAX {
-            return Err(self.damaged(Damage::Length));
-        }
-        let payload = self.read(u64::from(length))?;
-        if payload.len() as u64 != u64::from(length) {
-            return Err(self.damaged(Damage::Cut));
-        }
-        if crc32fast::hash(&payload) != checksum {
-            return Err(self.damaged(Damage::Checksum));
-        }
-        match postcard::take_from_bytes(&payload) {
-            Ok((frame, [])) => {
-                self.offset += head.len() as u64 + u64::from(length);
-                Ok(Some(frame))
-            }
+    /// Decodes the value, which has the type that [`Self::content`] names.
+    #[inline]
+    pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, RecordingError> {
+        match postcard::take_from_bytes(self.payload.get(1..).unwrap_or_default()) {
+            Ok((value, [])) => Ok(value),
             Ok(_) | Err(_) => Err(self.damaged(Damage::Encoding)),
         }
-    }
-
-    /// Reads the given number of bytes, or fewer at the end of the file.
-    fn read(&mut self, bytes: u64) -> Result<Vec<u8>, RecordingError> {
-        let mut buffer = Vec::new();
-        let mut remaining = bytes;
-        while remaining > 0 {
-            let step = remaining.min(READ_STEP_BYTES);
-            let read = self.input.by_ref().take(step).read_to_end(&mut buffer).map_err(RecordingError::Read)? as u64;
-            remaining -= read;
-            if read < step {
-                break;
-            }
-        }
-        Ok(buffer)
     }
 
     pub(super) fn damaged(&self, damage: Damage) -> RecordingError {
@@ -103,7 +67,39 @@ impl<R: Read> Frames<R> {
     }
 }
 
-fn split_head(head: &[u8]) -> Option<(u32, u32)> {
-    let (length, checksum) = head.split_at_checked(4)?;
-    Some((u32::from_le_bytes(length.try_into().ok()?), u32::from_le_bytes(checksum.try_into().ok()?)))
+/// Reads frames sequentially.
+#[derive(Debug)]
+pub(super) struct Frames(ReadBuffer);
+
+impl Frames {
+    pub(super) fn open(path: &Path) -> Result<Self, RecordingError> {
+        let file = read_buffer::open(path).map_err(|source| RecordingError::Open { path: path.to_owned(), source })?;
+        let mut input = ReadBuffer::new(file);
+        let header = input.take(MAGIC.len() + size_of::<u16>()).map_err(RecordingError::Read)?;
+        let version = header.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk).ok_or(RecordingError::NotARecording)?;
+        match u16::from_le_bytes(*version) {
+            VERSION_MIN..=VERSION => Ok(Self(input)),
+            found => Err(RecordingError::Version { found }),
+        }
+    }
+
+    /// Returns the next frame; `None` at the end of the file.
+    #[inline]
+    pub(super) fn next(&mut self) -> Result<Option<Frame<'_>>, RecordingError> {
+        let offset = self.0.offset();
+        let damaged = |damage| Err(RecordingError::Damaged { offset, damage });
+        let head = self.0.take(HEAD_BYTES).map_err(RecordingError::Read)?;
+        if head.is_empty() {
+            return Ok(None);
+        }
+        let (Some(length), Some(checksum)) = (word(head, 0), word(head, 4)) else { return damaged(Damage::Cut) };
+        if length > FRAME_BYTES_MAX {
+            return damaged(Damage::Length);
+        }
+        let payload = self.0.take(length as usize).map_err(RecordingError::Read)?;
+        if payload.len() < length as usize {
+            return damaged(Damage::Cut);
+        }
+        Ok(Some(Frame { offset, checksum, payload }))
+    }
 }

@@ -1,21 +1,20 @@
 //! Reads capture files.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use super::frame::{Frame, Frames};
-use super::{Damage, RecordingError};
+use super::frame::{Content, Frames};
+use super::{Damage, HEADER_BYTES, RecordingError};
 use crate::capture::{
     CapabilityMatrix, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source, SourceError,
 };
 use crate::enrich::{HostRecording, Snapshot};
 
-/// Limit of events in one batch.
-const BATCH_MAX: usize = 4_096;
+/// Limit of events in one batch, so that it fits into the cache of a core.
+const BATCH_MAX: usize = 512;
 
-/// A capture file whose content has been verified completely.
+/// A capture file whose checksums have been verified.
 #[derive(Debug)]
 pub struct Recording {
     /// State of the host at the start of the capture.
@@ -27,107 +26,76 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Opens a capture file and verifies all of its frames.
+    /// Opens a capture file and verifies all of its frames. Events are decoded later, by the source. The answers are read
+    /// now, because they follow the events that need them.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
-        let open = || {
-            let file = File::open(path).map_err(|source| RecordingError::Open { path: path.to_owned(), source })?;
-            Ok(BufReader::new(file))
-        };
-        let checked = Contents::check(Frames::begin(open()?)?)?;
-        let source = RecordingSource::new(Box::new(open()?), checked.classes)?;
-        Ok(Self { snapshot: checked.snapshot, answers: checked.answers, source })
+        let mut frames = Frames::open(path)?;
+        let mut snapshot = None;
+        let mut answers = HostRecording::default();
+        while let Some(frame) = frames.next()? {
+            frame.verify()?;
+            match (frame.content()?, &snapshot) {
+                (Content::Snapshot, None) => snapshot = Some(frame.decode()?),
+                (Content::Snapshot, Some(_)) | (_, None) => return Err(frame.damaged(Damage::Order)),
+                (Content::KernelEvent, Some(_)) => {}
+                (Content::Answer, Some(_)) => answers.add(frame.decode()?),
+            }
+        }
+        let snapshot = snapshot.ok_or(RecordingError::Damaged { offset: HEADER_BYTES, damage: Damage::Order })?;
+        Ok(Self { snapshot, answers, source: RecordingSource::new(Frames::open(path)?) })
     }
 }
 
-/// Result of the verification.
-struct Contents {
-    snapshot: Snapshot,
-    answers: HostRecording,
-    classes: Vec<ClassDrops>,
+/// Event source that reads a capture file.
+#[derive(Debug)]
+pub struct RecordingSource {
+    frames: Frames,
+    drops: DropReport,
+    capabilities: CapabilityMatrix,
 }
 
-impl Contents {
-    fn check<R: Read>(mut frames: Frames<R>) -> Result<Self, RecordingError> {
-        let Some(Frame::Snapshot(snapshot)) = frames.next()? else {
-            return Err(frames.damaged(Damage::Order));
+impl RecordingSource {
+    fn new(frames: Frames) -> Self {
+        let capabilities = CapabilityMatrix {
+            programs_sha256: String::new(),
+            hooks: Vec::new(),
+            notes: vec!["events are read from a capture file, not from this host".to_owned()],
         };
-        let mut contents = Self { snapshot, answers: HostRecording::default(), classes: Vec::new() };
-        while let Some(frame) = frames.next()? {
-            match frame {
-                Frame::Snapshot(_) => return Err(frames.damaged(Damage::Order)),
-                Frame::KernelEvent(event) => contents.count(&event),
-                Frame::Answer(answer) => contents.answers.add(answer),
+        Self { frames, drops: DropReport::default(), capabilities }
+    }
+
+    fn read(&mut self, batch: &mut Vec<KernelEvent>) -> Result<Progress, RecordingError> {
+        let limit = batch.len() + BATCH_MAX;
+        while batch.len() < limit {
+            let Some(frame) = self.frames.next()? else { return Ok(Progress::Finished) };
+            if frame.content()? == Content::KernelEvent {
+                batch.push(frame.decode()?);
             }
         }
-        Ok(contents)
+        Ok(Progress::More)
     }
 
     /// Gaps in the sequence numbers of a class on a CPU are dropped events.
     fn count(&mut self, event: &KernelEvent) {
         let KernelEvent { class, cpu, sequence, .. } = *event;
-        let known = self.classes.iter_mut().find(|row| row.class == class && row.cpu == cpu);
+        let known = self.drops.classes.iter_mut().find(|row| row.class == class && row.cpu == cpu);
         match known {
             Some(row) => {
                 let step = sequence.saturating_sub(row.captured);
                 row.dropped += step.saturating_sub(1);
                 row.captured = row.captured.max(sequence);
             }
-            None => self.classes.push(ClassDrops { class, cpu, captured: sequence, dropped: 0, rate_limited: 0 }),
+            None => self.drops.classes.push(ClassDrops { class, cpu, captured: sequence, dropped: 0, rate_limited: 0 }),
         }
-    }
-}
-
-/// Event source that reads a capture file.
-pub struct RecordingSource {
-    frames: Frames<Box<dyn Read + Send>>,
-    drops: DropReport,
-    capabilities: CapabilityMatrix,
-    finished: bool,
-}
-
-impl std::fmt::Debug for RecordingSource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RecordingSource").field("offset", &self.frames.offset()).finish_non_exhaustive()
-    }
-}
-
-impl RecordingSource {
-    fn new(input: Box<dyn Read + Send>, classes: Vec<ClassDrops>) -> Result<Self, RecordingError> {
-        let capabilities = CapabilityMatrix {
-            programs_sha256: String::new(),
-            hooks: Vec::new(),
-            notes: vec!["events are read from a capture file, not from this host".to_owned()],
-        };
-        let drops = DropReport { classes, ..DropReport::default() };
-        Ok(Self { frames: Frames::begin(input)?, drops, capabilities, finished: false })
-    }
-
-    fn next_event(&mut self) -> Result<Option<KernelEvent>, RecordingError> {
-        while let Some(frame) = self.frames.next()? {
-            match frame {
-                Frame::KernelEvent(event) => return Ok(Some(event)),
-                Frame::Snapshot(_) | Frame::Answer(_) => {}
-            }
-        }
-        Ok(None)
     }
 }
 
 impl Source for RecordingSource {
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
-        let mut events = 0;
-        while events < BATCH_MAX && !self.finished {
-            match self.next_event() {
-                Ok(Some(event)) => {
-                    batch.push(event);
-                    events += 1;
-                }
-                Ok(None) => self.finished = true,
-                Err(error) => return Err(SourceError::Read(io::Error::other(error))),
-            }
-        }
-        let progress = if self.finished { Progress::Finished } else { Progress::More };
-        Ok(ReadResult { events, progress })
+        let before = batch.len();
+        let progress = self.read(batch).map_err(|error| SourceError::Read(io::Error::other(error)))?;
+        batch[before..].iter().for_each(|event| self.count(event));
+        Ok(ReadResult { events: batch.len() - before, progress })
     }
 
     fn poll_interval(&self) -> Duration {

@@ -92,6 +92,7 @@ fn answers_are_replayed_in_order() {
 #[test]
 fn sequence_gaps_are_dropped_events() {
     let mut recording = open(&recorded(&[3, 4, 7, 8])).unwrap();
+    events(&mut recording.source);
     let drops = recording.source.drops();
     assert_eq!((drops.captured(), drops.dropped()), (8, 2));
 }

@@ -14,6 +14,7 @@ mod damage;
 mod fields;
 mod filters;
 mod kernel_filter;
+mod needed;
 mod replay;
 mod synthetic;
 mod threads;

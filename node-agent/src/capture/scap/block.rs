@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 
 use super::ScapError;
+use crate::read_buffer::{self, ReadBuffer, word};
 
 /// Type, length at the start and length at the end.
 const FRAME_BYTES: u32 = 12;
@@ -31,79 +31,63 @@ pub(super) fn is_capture(path: &Path) -> Result<bool, ScapError> {
 
 /// A block.
 #[derive(Debug, Clone)]
-pub(super) struct Block {
+pub(super) struct Block<'a> {
     /// Type.
     pub(super) kind: u32,
     /// Content without the frame.
-    pub(super) body: Bytes,
+    pub(super) body: &'a [u8],
     /// Position of the content in the uncompressed file.
     pub(super) offset: u64,
 }
 
 /// Reads blocks sequentially.
-pub(super) struct Blocks {
-    input: Box<dyn Read + Send>,
-    offset: u64,
-}
-
-impl std::fmt::Debug for Blocks {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Blocks").field("offset", &self.offset).finish_non_exhaustive()
-    }
-}
+#[derive(Debug)]
+pub(super) struct Blocks(ReadBuffer);
 
 impl Blocks {
     /// Opens a file, with or without gzip compression.
     pub(super) fn open(path: &Path) -> Result<Self, ScapError> {
         let open = |source| ScapError::Open { path: path.to_owned(), source };
-        Self::new(BufReader::new(File::open(path).map_err(open)?))
+        Self::new(read_buffer::open(path).map_err(open)?)
     }
 
     /// Reads from any input, with or without gzip compression.
     pub(super) fn new(mut input: impl io::BufRead + Send + 'static) -> Result<Self, ScapError> {
         let start = input.fill_buf().map_err(|source| ScapError::Read { offset: 0, source })?;
-        let compressed = start.starts_with(&GZIP_MAGIC);
-        let input: Box<dyn Read + Send> =
-            if compressed { Box::new(BufReader::new(MultiGzDecoder::new(input))) } else { Box::new(input) };
-        Ok(Self { input, offset: 0 })
+        if start.starts_with(&GZIP_MAGIC) {
+            return Ok(Self(ReadBuffer::new(BufReader::new(MultiGzDecoder::new(input)))));
+        }
+        Ok(Self(ReadBuffer::new(input)))
+    }
+
+    /// Returns the type of the next block without advancing; `None` if the file ends before.
+    pub(super) fn next_kind(&mut self) -> Result<Option<u32>, ScapError> {
+        let offset = self.0.offset();
+        Ok(word(self.0.peek(4).map_err(|source| ScapError::Read { offset, source })?, 0))
     }
 
     /// Returns the next block; `None` at the end of the file.
-    pub(super) fn next(&mut self) -> Result<Option<Block>, ScapError> {
-        let start = self.offset;
-        let head = self.take(8)?;
+    #[inline]
+    pub(super) fn next(&mut self) -> Result<Option<Block<'_>>, ScapError> {
+        let offset = self.0.offset();
+        let unreadable = |source| ScapError::Read { offset, source };
+        let malformed = |what| ScapError::Malformed { offset, what };
+        let head = self.0.peek(8).map_err(unreadable)?;
         if head.is_empty() {
             return Ok(None);
         }
-        let (kind, length) = (word(&head, 0), word(&head, 4));
-        let malformed = |what| ScapError::Malformed { offset: start, what };
-        let (Some(kind), Some(length)) = (kind, length) else {
+        let (Some(kind), Some(length)) = (word(head, 0), word(head, 4)) else {
             return Err(malformed("the file is truncated"));
         };
         if length < FRAME_BYTES || length % 4 != 0 || length > BLOCK_BYTES_MAX {
             return Err(malformed("invalid block length"));
         }
-        let rest = self.take(u64::from(length - 8))?;
-        let body_length = rest.len().saturating_sub(4);
-        if body_length + 12 != length as usize {
-            return Err(malformed("the file is truncated"));
+        let block = self.0.take(length as usize).map_err(unreadable)?;
+        let end = length as usize - 4;
+        match word(block, end) {
+            None => Err(malformed("the file is truncated")),
+            Some(repeated) if repeated != length => Err(malformed("the two lengths of a block differ")),
+            Some(_) => Ok(Some(Block { kind, body: &block[8..end], offset: offset + 8 })),
         }
-        if word(&rest, body_length) != Some(length) {
-            return Err(malformed("the two lengths of a block differ"));
-        }
-        Ok(Some(Block { kind, body: Bytes::from(rest).slice(..body_length), offset: start + 8 }))
     }
-
-    /// Reads up to `count` bytes, fewer at the end of the file.
-    fn take(&mut self, count: u64) -> Result<Vec<u8>, ScapError> {
-        let mut bytes = Vec::new();
-        let read = (&mut self.input).take(count).read_to_end(&mut bytes);
-        self.offset += bytes.len() as u64;
-        read.map_err(|source| ScapError::Read { offset: self.offset, source })?;
-        Ok(bytes)
-    }
-}
-
-fn word(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
 }

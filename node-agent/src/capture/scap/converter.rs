@@ -1,13 +1,12 @@
 //! Converts events of older `.scap` files to their current form: an enter and an exit event become one event, and
 //! parameters that were added later get a default.
 
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use serde_json::json;
 
 use super::conversion::{ConversionRule, Step};
-use super::event::{CapturedEvent, Values};
 use super::tables::{self, EventRow};
+use super::{CapturedEvent, Values};
 
 /// Limit of enter events without an exit event; there is at most one for each thread.
 const ENTRIES_MAX: usize = 65_536;
@@ -21,94 +20,97 @@ static ZEROS: [u8; 16] = [0; 16];
 /// Keeps enter events until their exit events.
 #[derive(Debug, Default)]
 pub(super) struct Converter {
-    entries: FxHashMap<i64, CapturedEvent>,
+    entries: FxHashMap<i64, Entry>,
+    /// Memory of the enter event that was removed last, for reuse.
+    spare: Values,
+}
+
+/// An enter event.
+#[derive(Debug)]
+struct Entry {
+    exit_code: u16,
+    values: Values,
 }
 
 impl Converter {
-    /// Returns the event in its current form; `None` if it is only part of another event.
-    pub(super) fn convert(&mut self, mut event: CapturedEvent) -> Option<CapturedEvent> {
+    /// Converts the event to its current form. Returns false if it is only part of another event.
+    pub(super) fn convert(&mut self, event: &mut CapturedEvent) -> bool {
         for _ in 0..CONVERSIONS_MAX {
-            let row = tables::event(event.code)?;
-            if row.is_unused() {
-                return None;
-            }
+            let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else { return false };
             let entry = event.code.is_multiple_of(2);
             if !row.is_managed() {
-                return (!(entry && row.is_old())).then_some(event);
+                return !(entry && row.is_old());
             }
-            if !entry && !row.is_old() && event.values.len() >= row.parameters.len() {
-                return Some(event);
+            let count = event.values.len();
+            if !entry && !row.is_old() && count >= row.parameters.len() {
+                return true;
             }
-            let Some(conversion) = tables::conversion(event.code, event.values.len()) else {
+            let Some(conversion) = tables::conversion(event.code, count) else {
                 // An enter event with an unknown form is useless; an exit event may still have useful parameters.
-                return (!entry).then_some(event);
+                return !entry;
             };
             match conversion.rule {
                 ConversionRule::Store => {
-                    self.store(event);
-                    return None;
+                    let values = std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
+                    self.store(event, values);
+                    return false;
                 }
-                ConversionRule::Pass => return Some(event),
+                ConversionRule::Pass => return true,
                 ConversionRule::StoreAndPass => {
-                    self.store(event.clone());
-                    return Some(event);
+                    self.store(event, event.values.clone());
+                    return true;
                 }
-                ConversionRule::Extend => {
-                    let own = event.values.clone();
-                    let added = self.values(&event, row, own.len(), conversion.steps);
-                    self.remove_used(&event, conversion.steps);
-                    event.values = own;
-                    event.values.extend(added);
-                }
+                ConversionRule::Extend => self.append(event, row, count, conversion.steps),
                 ConversionRule::Become(code) => {
-                    let values = self.values(&event, tables::event(code)?, 0, conversion.steps);
-                    self.remove_used(&event, conversion.steps);
+                    let Some(row) = tables::event(code) else { return false };
+                    self.append(event, row, 0, conversion.steps);
+                    event.values.remove_first(count);
                     event.code = code;
-                    event.values = values;
                 }
             }
         }
-        Some(event)
+        true
     }
 
-    fn store(&mut self, event: CapturedEvent) {
+    fn store(&mut self, event: &CapturedEvent, values: Values) {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&event.tid) {
             self.entries.clear();
         }
-        self.entries.insert(event.tid, event);
-    }
-
-    /// Removes an enter event after its exit event, so that a later exit event does not use its parameters.
-    fn remove_used(&mut self, event: &CapturedEvent, steps: &[Step]) {
-        let uses = steps.iter().any(|step| matches!(step, Step::Entry(_) | Step::EntryOrEmpty(_)));
-        if uses && self.entries.get(&event.tid).is_some_and(|entry| entry.code + 1 == event.code) {
-            self.entries.remove(&event.tid);
+        if let Some(replaced) = self.entries.insert(event.tid, Entry { exit_code: event.code + 1, values }) {
+            self.spare = replaced.values;
         }
     }
 
-    /// Returns the parameters given by `steps`; the first one is number `first` of `row`.
-    fn values(&self, event: &CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) -> Values {
-        let entry = self.entries.get(&event.tid).filter(|entry| entry.code + 1 == event.code);
-        let entry_value =
-            |index: u8| entry.map(|entry| entry.values.get(usize::from(index)).cloned().unwrap_or_default());
-        let zero = |number: usize| {
-            let width = row.parameters.get(number).map_or(0, |parameter| parameter.kind.width());
-            Bytes::from_static(&ZEROS[..width])
-        };
-        let value = |(position, step): (usize, &Step)| match step {
-            Step::Own(index) => event.values.get(usize::from(*index)).cloned().unwrap_or_default(),
-            Step::Entry(index) => entry_value(*index).unwrap_or_else(|| zero(first + position)),
-            Step::EntryOrEmpty(index) => entry_value(*index).unwrap_or_default(),
-            Step::Empty => Bytes::new(),
-            Step::Default => zero(first + position),
-            Step::ContainerJson => container_json(&event.values),
-        };
-        steps.iter().enumerate().map(value).collect()
+    /// Appends the parameters given by `steps`; the first one is number `first` of `row`.
+    fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
+        let uses_entry = steps.iter().any(|step| matches!(step, Step::Entry(_) | Step::EntryOrEmpty(_)));
+        let entry = if uses_entry { self.take_entry(event) } else { None };
+        let entry_value = |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
+        let values = &mut event.values;
+        let own = values.len();
+        for (number, step) in (first..).zip(steps) {
+            let zero = || &ZEROS[..row.parameters.get(number).map_or(0, |parameter| parameter.kind.width())];
+            match *step {
+                Step::Own(index) if usize::from(index) < own => values.repeat(index.into()),
+                Step::Own(_) | Step::Empty => values.push(&[]),
+                Step::Entry(index) => values.push(entry_value(index).unwrap_or_else(zero)),
+                Step::EntryOrEmpty(index) => values.push(entry_value(index).unwrap_or_default()),
+                Step::Default => values.push(zero()),
+                Step::ContainerJson => values.push(&container_json(values)),
+            }
+        }
+    }
+
+    /// Removes the enter event of an exit event, so that a later exit event does not use its parameters.
+    fn take_entry(&mut self, event: &CapturedEvent) -> Option<&Values> {
+        self.entries.get(&event.tid).filter(|entry| entry.exit_code == event.code)?;
+        self.spare = self.entries.remove(&event.tid)?.values;
+        Some(&self.spare)
     }
 }
 
 /// Older files describe a container by ID, type, name and image.
-fn container_json(values: &Values) -> Bytes {
+fn container_json(values: &Values) -> Vec<u8> {
     let text = |index: usize| {
         let bytes = values.get(index).map(|bytes| bytes.strip_suffix(b"\0").unwrap_or(bytes)).unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
@@ -117,5 +119,5 @@ fn container_json(values: &Values) -> Bytes {
     let document = json!({"container": {"id": text(0), "type": kind, "name": text(2), "image": text(3)}});
     let mut bytes = document.to_string().into_bytes();
     bytes.push(0);
-    bytes.into()
+    bytes
 }

@@ -22,17 +22,13 @@ impl<'a> Cursor<'a> {
         self.rest.len()
     }
 
-    /// Returns the current offset in the file.
-    pub(super) fn offset(&self) -> u64 {
-        self.offset
-    }
-
     /// Returns an error for the current offset.
     pub(super) fn malformed(&self, what: &'static str) -> ScapError {
         ScapError::Malformed { offset: self.offset, what }
     }
 
     /// Reads `count` bytes.
+    #[inline]
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], ScapError> {
         let Some((taken, rest)) = self.rest.split_at_checked(count) else {
             return Err(self.malformed("a length exceeds the block"));
@@ -58,18 +54,22 @@ impl<'a> Cursor<'a> {
         Ok(u8::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub(super) fn u16(&mut self) -> Result<u16, ScapError> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub(super) fn u32(&mut self) -> Result<u32, ScapError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub(super) fn u64(&mut self) -> Result<u64, ScapError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub(super) fn i64(&mut self) -> Result<i64, ScapError> {
         Ok(i64::from_le_bytes(self.array()?))
     }

@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use smallvec::SmallVec;
-
 use super::block::Block;
 use super::cursor::Cursor;
-use super::{Metadata, ScapError, tables};
+use super::{Metadata, ScapError, Values, tables};
 
 /// Events whose length is stored too large by [`EXCESS`], due to a bug of the programs that wrote them.
 const MISCOUNTED: [u16; 3] = [280, 284, 286];
@@ -19,11 +16,8 @@ const STATE_ONLY: u32 = 1;
 /// Size of the event header, without and with the number of parameters.
 const HEADER_BYTES: [usize; 2] = [22, 26];
 
-/// Encoded values of the parameters.
-pub(super) type Values = SmallVec<[Bytes; 8]>;
-
 /// An event of a `.scap` file, converted to its current form.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct CapturedEvent {
     /// Nanoseconds since the Unix epoch; 0 or all ones if unset.
     pub time_ns: u64,
@@ -52,69 +46,68 @@ pub(super) struct Layout {
     pub(super) large: bool,
 }
 
-/// Reads an event block; `None` if the event type is unknown.
-pub(super) fn event(block: &Block, layout: Layout) -> Result<Option<CapturedEvent>, ScapError> {
-    let mut cursor = Cursor::new(&block.body, block.offset);
-    let cpu = cursor.u16()?;
-    let state_only = layout.flagged && cursor.u32()? & STATE_ONLY != 0;
-    let header = HEADER_BYTES[usize::from(layout.counted)];
-    let start = cursor.offset();
+/// Reads an event block into `event`. Returns false if the event type is unknown.
+pub(super) fn read(block: &Block<'_>, layout: Layout, event: &mut CapturedEvent) -> Result<bool, ScapError> {
+    let mut cursor = Cursor::new(block.body, block.offset);
+    event.cpu = cursor.u16()?;
+    event.state_only = layout.flagged && cursor.u32()? & STATE_ONLY != 0;
     let available = cursor.left();
-    let (time_ns, tid, length, code) = (cursor.u64()?, cursor.i64()?, cursor.u32()? as usize, cursor.u16()?);
-    let length = if MISCOUNTED.contains(&code) { length.saturating_sub(EXCESS) } else { length };
+    event.time_ns = cursor.u64()?;
+    event.tid = cursor.i64()?;
+    let length = cursor.u32()? as usize;
+    event.code = cursor.u16()?;
+    let is_miscounted = MISCOUNTED.contains(&event.code);
+    let length = if is_miscounted { length.saturating_sub(EXCESS) } else { length };
     let counted = if layout.counted { Some(cursor.u32()? as usize) } else { None };
+    let header = HEADER_BYTES[usize::from(layout.counted)];
     if length < header || length > available {
         return Err(cursor.malformed("invalid event length"));
     }
-    let Some(row) = tables::event(code) else { return Ok(None) };
+    let Some(row) = tables::event(event.code) else { return Ok(false) };
     let width = if layout.large && row.has_large_payload() { 4 } else { 2 };
-    let body = length - header;
-    let content = cursor.part(body)?;
+    let rest = &block.body[block.body.len() - cursor.left()..];
+    let content = &rest[..length - header];
+    let mismatch = || cursor.malformed("the parameter lengths do not match the event length");
     let lengths = match counted {
-        Some(count) => lengths(content.clone(), count, width)?,
+        Some(count) => {
+            Lengths::new(content, count, width).ok_or_else(|| cursor.malformed("an event has too many parameters"))?
+        }
         // The first format does not contain the number of parameters: use the largest number that fits.
         None => (0..=row.parameters.len())
             .rev()
-            .find_map(|count| lengths(content.clone(), count, width).ok().filter(|it| it.fill(body)))
-            .ok_or_else(|| content.malformed("the parameter lengths do not match the event length"))?,
+            .find_map(|count| Lengths::new(content, count, width).filter(|it| it.end() == content.len()))
+            .ok_or_else(mismatch)?,
     };
-    if !lengths.fill(body) && !MISCOUNTED.contains(&code) {
-        return Err(content.malformed("the parameter lengths do not match the event length"));
+    let end = lengths.end();
+    if end != content.len() && !is_miscounted {
+        return Err(mismatch());
     }
-    let mut at = usize::try_from(start - block.offset).unwrap_or(usize::MAX) + header + lengths.bytes;
-    let mut values = Values::new();
-    for length in lengths.each {
-        let Some(end) = at.checked_add(length).filter(|end| *end <= block.body.len()) else {
-            return Err(content.malformed("a parameter exceeds its event"));
-        };
-        values.push(block.body.slice(at..end));
-        at = end;
-    }
-    Ok(Some(CapturedEvent { time_ns, tid, cpu, code, state_only, new_capture: None, values }))
+    let values = rest.get(lengths.bytes.len()..end).ok_or_else(|| cursor.malformed("a parameter exceeds its event"))?;
+    event.values.replace(values, lengths.iter());
+    Ok(true)
 }
 
-/// Lengths of the parameters of an event.
-struct Lengths {
-    each: SmallVec<[usize; 8]>,
-    /// Size of the lengths themselves.
-    bytes: usize,
+/// The lengths of the parameters, which are followed by their values.
+#[derive(Clone, Copy)]
+struct Lengths<'a> {
+    bytes: &'a [u8],
+    /// Size of one length: 2 or 4.
+    width: usize,
 }
 
-impl Lengths {
-    /// Returns whether lengths and parameters together have this size.
-    fn fill(&self, body: usize) -> bool {
-        self.each.iter().sum::<usize>() + self.bytes == body
+impl<'a> Lengths<'a> {
+    fn new(content: &'a [u8], count: usize, width: usize) -> Option<Self> {
+        Some(Self { bytes: content.get(..count.checked_mul(width)?)?, width })
     }
-}
 
-fn lengths(mut content: Cursor<'_>, count: usize, width: usize) -> Result<Lengths, ScapError> {
-    let bytes = count.checked_mul(width).filter(|bytes| *bytes <= content.left());
-    let Some(bytes) = bytes else {
-        return Err(content.malformed("an event has too many parameters"));
-    };
-    let mut each = SmallVec::new();
-    for _ in 0..count {
-        each.push(if width == 4 { content.u32()? as usize } else { usize::from(content.u16()?) });
+    fn iter(self) -> impl Iterator<Item = usize> {
+        let (short, long) = if self.width == 2 { (self.bytes, &[][..]) } else { (&[][..], self.bytes) };
+        let short = short.as_chunks().0.iter().map(|length| usize::from(u16::from_le_bytes(*length)));
+        short.chain(long.as_chunks().0.iter().map(|length| u32::from_le_bytes(*length) as usize))
     }
-    Ok(Lengths { each, bytes })
+
+    /// Returns the size of lengths and values together.
+    fn end(self) -> usize {
+        self.bytes.len() + self.iter().sum::<usize>()
+    }
 }

@@ -16,6 +16,7 @@ mod reader;
 pub mod tables;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub use descriptor::{DescriptorEntry, DescriptorTarget, L4};
 pub use error::ScapError;
@@ -23,3 +24,4 @@ pub use event::CapturedEvent;
 pub use host::{GroupEntry, Interface, MachineEntry, UserEntry};
 pub use process::ProcessEntry;
 pub use reader::{Metadata, Reader};
+pub use values::Values;

@@ -8,7 +8,7 @@ use super::block::{Block, Blocks, is_capture};
 use super::converter::Converter;
 use super::cursor::Cursor;
 use super::descriptor::descriptors;
-use super::event::{Layout, event};
+use super::event::{self, Layout};
 use super::host::{accounts, interfaces, machine};
 use super::process::processes;
 use super::{CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineEntry, ProcessEntry, ScapError, UserEntry};
@@ -53,7 +53,6 @@ enum Content {
 pub struct Reader {
     blocks: Blocks,
     converter: Converter,
-    pending: Option<Block>,
     /// State of the host if another capture has started in the same file, until its first event.
     new_capture: Option<Arc<Metadata>>,
 }
@@ -77,34 +76,32 @@ impl Reader {
     fn start(mut blocks: Blocks) -> Result<(Self, Metadata), ScapError> {
         let first = blocks.next()?.ok_or(ScapError::Malformed { offset: 0, what: "the file is empty" })?;
         section(&first)?;
-        let (metadata, pending) = metadata(&mut blocks)?;
-        Ok((Self { blocks, converter: Converter::default(), pending, new_capture: None }, metadata))
+        let metadata = metadata(&mut blocks)?;
+        Ok((Self { blocks, converter: Converter::default(), new_capture: None }, metadata))
     }
 
     /// Starts another capture in the same file, which replaces all previous state.
-    fn start_next_capture(&mut self, block: &Block) -> Result<(), ScapError> {
-        section(block)?;
-        let (metadata, pending) = metadata(&mut self.blocks)?;
+    fn start_next_capture(&mut self) -> Result<(), ScapError> {
+        let metadata = metadata(&mut self.blocks)?;
         self.new_capture = Some(Arc::new(metadata));
-        self.pending = pending;
         self.converter = Converter::default();
         Ok(())
     }
 
     /// Returns the next event in its current form; `None` at the end of the file.
     pub fn next_event(&mut self) -> Result<Option<CapturedEvent>, ScapError> {
-        loop {
-            let block = match self.pending.take() {
-                Some(block) => block,
-                None => match self.blocks.next()? {
-                    Some(block) => block,
-                    None => return Ok(None),
-                },
-            };
+        let mut event = CapturedEvent::default();
+        Ok(self.read_event(&mut event)?.then_some(event))
+    }
+
+    /// Replaces `event` by the next one, and reuses its memory. Returns false at the end of the file.
+    pub fn read_event(&mut self, event: &mut CapturedEvent) -> Result<bool, ScapError> {
+        while let Some(block) = self.blocks.next()? {
             let layout = match content(block.kind) {
                 Content::Events(layout) => layout,
                 Content::Section => {
-                    self.start_next_capture(&block)?;
+                    section(&block)?;
+                    self.start_next_capture()?;
                     continue;
                 }
                 Content::Machine
@@ -117,29 +114,29 @@ impl Reader {
                     return Err(ScapError::Malformed { offset: block.offset, what });
                 }
             };
-            if let Some(mut event) = event(&block, layout)?.and_then(|event| self.converter.convert(event)) {
+            if event::read(&block, layout, event)? && self.converter.convert(event) {
                 event.new_capture = self.new_capture.take();
-                return Ok(Some(event));
+                return Ok(true);
             }
         }
+        Ok(false)
     }
 }
 
 /// Reads the state of the host, up to the first event block.
-fn metadata(blocks: &mut Blocks) -> Result<(Metadata, Option<Block>), ScapError> {
+fn metadata(blocks: &mut Blocks) -> Result<Metadata, ScapError> {
     let mut metadata = Metadata::default();
-    while let Some(block) = blocks.next()? {
-        if let Content::Events(_) = content(block.kind) {
-            return Ok((metadata, Some(block)));
-        }
+    while !matches!(blocks.next_kind()?.map(content), Some(Content::Events(_)))
+        && let Some(block) = blocks.next()?
+    {
         metadata.add(&block)?;
     }
-    Ok((metadata, None))
+    Ok(metadata)
 }
 
 impl Metadata {
-    fn add(&mut self, block: &Block) -> Result<(), ScapError> {
-        let cursor = Cursor::new(&block.body, block.offset);
+    fn add(&mut self, block: &Block<'_>) -> Result<(), ScapError> {
+        let cursor = Cursor::new(block.body, block.offset);
         match content(block.kind) {
             Content::Section => section(block)?,
             Content::Machine => self.machine = machine(cursor)?,
@@ -154,8 +151,8 @@ impl Metadata {
     }
 }
 
-fn section(block: &Block) -> Result<(), ScapError> {
-    let mut cursor = Cursor::new(&block.body, block.offset);
+fn section(block: &Block<'_>) -> Result<(), ScapError> {
+    let mut cursor = Cursor::new(block.body, block.offset);
     let malformed = |what| Err(ScapError::Malformed { offset: block.offset, what });
     match cursor.u32() {
         Ok(SECTION_MAGIC) if block.kind == SECTION => {}

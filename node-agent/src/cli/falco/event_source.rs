@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use tiercel_agent::capture::scap::Reader;
+use tiercel_agent::capture::scap::{CapturedEvent, Reader};
 use tiercel_agent::capture::{KernelEvent, Progress, Source};
 use tiercel_agent::detect::{Detector, TICK};
 use tiercel_agent::enrich::ContainerOptions;
@@ -122,7 +122,7 @@ impl EventSource {
         let (reader, metadata) =
             Reader::open(path).with_context(|| format!("Unable to open capture file {}", path.display()))?;
         let mut state = CaptureState::new(&metadata);
-        state.set_event_kinds(rules.required_kinds());
+        state.set_rules(&rules);
         let engine = Box::new(Engine::new(rules, context.clone()));
         Ok(Self::Capture { reader: Box::new(reader), state: Box::new(state), engine, events: 0 })
     }
@@ -155,8 +155,11 @@ impl EventSource {
                 }
             }
             Self::Capture { reader, state, engine, events } => {
+                let mut captured = CapturedEvent::default();
                 for _ in 0..BATCH_EVENTS {
-                    let Some(captured) = reader.next_event()? else { return Ok(false) };
+                    if !reader.read_event(&mut captured)? {
+                        return Ok(false);
+                    }
                     *events += 1;
                     let mut alerts = Vec::new();
                     if let Some(event) = state.handle(&captured) {

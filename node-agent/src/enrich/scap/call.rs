@@ -1,90 +1,73 @@
 //! Access to the parameters of an event by name.
 
-use crate::capture::scap::CapturedEvent;
-use crate::capture::scap::tables::{EventRow, ParameterKind, ParameterRow};
+use std::borrow::Cow;
 
-/// Events about the capture or the host instead of a process.
-const META_EVENTS: [&str; 11] = [
-    "container",
-    "cpu_hotplug",
-    "drop",
-    "groupadded",
-    "groupdeleted",
-    "infra",
-    "notification",
-    "procinfo",
-    "scapevent",
-    "useradded",
-    "userdeleted",
-];
+use super::event_type::EventType;
+use crate::capture::scap::CapturedEvent;
+use crate::capture::scap::tables::{self, EventRow, ParameterKind};
 
 /// An event and its type.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) event: &'a CapturedEvent,
     pub(super) row: &'static EventRow,
+    pub(super) event_type: &'static EventType,
 }
 
 impl<'a> Call<'a> {
-    /// Returns whether the event describes a container, user or group. Those at the start of a capture only provide
-    /// state.
-    pub(super) fn is_inventory(self) -> bool {
-        matches!(self.row.name, "container" | "useradded" | "userdeleted" | "groupadded" | "groupdeleted")
-    }
-
-    /// Returns whether the event is about the capture or the host instead of a process.
-    pub(super) fn is_meta_event(self) -> bool {
-        META_EVENTS.contains(&self.row.name)
+    /// Returns `None` if the type of the event is unknown.
+    pub(super) fn new(event: &'a CapturedEvent) -> Option<Self> {
+        Some(Self { event, row: tables::event(event.code)?, event_type: EventType::of(event.code)? })
     }
 
     /// Returns the bytes of a parameter; `None` if it is missing or empty.
+    #[inline]
     pub(super) fn bytes(self, name: &str) -> Option<&'a [u8]> {
-        self.event.values.get(self.row.position(name)?).filter(|value| !value.is_empty()).map(|value| &**value)
+        self.event.values.get(self.row.position(name)?).filter(|value| !value.is_empty())
     }
 
     /// Returns a number of any size.
+    #[inline]
     pub(super) fn number(self, name: &str) -> Option<i64> {
-        let position = self.row.position(name)?;
+        self.number_at(self.row.position(name)?)
+    }
+
+    /// Returns the number in the parameter at this position.
+    pub(super) fn number_at(self, position: usize) -> Option<i64> {
         signed(self.row.parameters[position].kind, self.event.values.get(position)?)
     }
 
     /// Returns an unsigned number.
+    #[inline]
     pub(super) fn unsigned(self, name: &str) -> Option<u64> {
         self.bytes(name).and_then(unsigned)
     }
 
     /// Returns an unsigned 32-bit number.
+    #[inline]
     pub(super) fn word(self, name: &str) -> Option<u32> {
         u32::try_from(self.unsigned(name)?).ok()
     }
 
     /// Returns text up to its zero byte.
-    pub(super) fn text(self, name: &str) -> Option<String> {
+    #[inline]
+    pub(super) fn text(self, name: &str) -> Option<Cow<'a, str>> {
         self.bytes(name).map(text)
     }
 
-    /// Returns the return value of the system call, which is the first parameter, if it has one of the usual names.
+    /// Returns the return value of the system call.
     pub(super) fn result(self) -> Option<i64> {
-        let alone = self.row.parameters.len() == 1;
-        let first = self.row.parameters.first().filter(|row| is_result(row, alone))?;
-        signed(first.kind, self.event.values.first()?)
+        if self.event_type.has_result { self.number_at(0) } else { None }
     }
 }
 
-/// System calls that cannot fail may only return an ID.
-fn is_result(row: &ParameterRow, alone: bool) -> bool {
-    let id = matches!(row.kind, ParameterKind::Uid | ParameterKind::Gid);
-    matches!(row.name, "res" | "fd" | "res_or_fd") || alone && id
-}
-
 /// Converts bytes up to the first zero byte to text.
-pub(super) fn text(bytes: &[u8]) -> String {
-    let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
-    replace_invalid(&bytes[..end])
+pub(super) fn text(bytes: &[u8]) -> Cow<'_, str> {
+    replace_invalid(&bytes[..memchr::memchr(0, bytes).unwrap_or(bytes.len())])
 }
 
 /// Splits zero-terminated texts; the last terminator may be missing.
-pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<String> {
+pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
     if bytes.is_empty() {
         return Vec::new();
     }
@@ -93,11 +76,12 @@ pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<String> {
 }
 
 /// Replaces invalid UTF-8 and control characters by U+FFFD.
-fn replace_invalid(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
-    match text.contains(char::is_control) {
-        true => text.replace(char::is_control, "\u{fffd}"),
-        false => text.into_owned(),
+fn replace_invalid(bytes: &[u8]) -> Cow<'_, str> {
+    // Without an early exit, the compiler tests many bytes at once.
+    let is_printable = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    match str::from_utf8(bytes) {
+        Ok(text) if is_printable => text.into(),
+        Ok(_) | Err(_) => String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}").into(),
     }
 }
 
@@ -115,6 +99,9 @@ pub(super) fn unsigned(bytes: &[u8]) -> Option<u64> {
 /// Decodes a number with the sign of its type.
 pub(super) fn signed(kind: ParameterKind, bytes: &[u8]) -> Option<i64> {
     use ParameterKind::*;
+    if let Ok(wide) = bytes.try_into() {
+        return Some(i64::from_le_bytes(wide));
+    }
     let number = unsigned(bytes)?;
     let narrow = matches!(kind, I8 | I16 | I32 | Fd32 | Pid32);
     Some(match (narrow, bytes.len()) {

@@ -6,46 +6,68 @@ use rustc_hash::FxHashMap;
 use serde_json::Value;
 use tiercel_detection::event::{Container, Mount, Text};
 
+use super::call::split_zero_terminated;
 use crate::enrich::container::{Membership, from_id, membership};
+
+/// Limit of the cache of parsed cgroups, which is emptied when it is full. A host has about one entry for each service.
+const PARSED_MAX: usize = 1024;
+
+/// The cgroups of a thread.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cgroups {
+    /// All of them as `subsystem=path`, separated by spaces.
+    pub(super) text: Text,
+    /// The container that they belong to, without metadata.
+    container: Option<Arc<Container>>,
+}
+
+impl Cgroups {
+    /// Parses zero-terminated texts of the form `subsystem=path`, and converts old names of subsystems.
+    fn parse(bytes: &[u8]) -> Self {
+        let renamed = |line: &str| match line.split_once('=') {
+            None => line.to_owned(),
+            Some((subsystem, path)) => match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem) {
+                "perf" => format!("perf_event={path}"),
+                "mem" => format!("memory={path}"),
+                "io" => format!("blkio={path}"),
+                name => format!("{name}={path}"),
+            },
+        };
+        let lines: Vec<String> = split_zero_terminated(bytes).iter().map(|line| renamed(line)).collect();
+        let container = lines.iter().find_map(|line| by_cgroup(line.split_once('=')?.1));
+        Self { text: lines.join(" ").into(), container }
+    }
+}
 
 /// Containers by short ID.
 #[derive(Debug, Default)]
 pub(super) struct Containers {
     described: FxHashMap<Text, Arc<Container>>,
-    by_cgroup: FxHashMap<String, Option<Arc<Container>>>,
+    parsed: FxHashMap<Box<[u8]>, Cgroups>,
 }
 
 impl Containers {
-    /// Returns the container of a thread, given its cgroups as `subsystem=path`.
-    pub(super) fn of(&mut self, cgroups: &[String]) -> Option<Arc<Container>> {
-        let found = cgroups.iter().find_map(|line| self.of_cgroup(line.split_once('=').map_or("", |it| it.1)))?;
-        Some(self.described.get(&found.id).cloned().unwrap_or(found))
+    /// Returns the cgroups in the description of a thread.
+    pub(super) fn cgroups(&mut self, bytes: &[u8]) -> Cgroups {
+        if let Some(known) = self.parsed.get(bytes) {
+            return known.clone();
+        }
+        if self.parsed.len() >= PARSED_MAX {
+            self.parsed.clear();
+        }
+        self.parsed.entry(bytes.into()).or_insert(Cgroups::parse(bytes)).clone()
     }
 
-    /// The same as [`Self::of`], without caching the result.
-    pub(super) fn lookup(&self, cgroups: &[String]) -> Option<Container> {
-        let of_path = |path: &str| match self.by_cgroup.get(path) {
-            Some(known) => known.clone(),
-            None => by_cgroup(path),
-        };
-        let found = cgroups.iter().find_map(|line| of_path(line.split_once('=').map_or("", |it| it.1)))?;
-        let found = self.described.get(&found.id).unwrap_or(&found);
-        Some((**found).clone())
+    /// Returns the container of a thread.
+    pub(super) fn of<'a>(&'a self, cgroups: &'a Cgroups) -> Option<&'a Arc<Container>> {
+        let found = cgroups.container.as_ref()?;
+        Some(self.described.get(&found.id).unwrap_or(found))
     }
 
     /// Returns the container that a JSON document refers to, if its metadata is known.
     pub(super) fn in_document(&self, document: &[u8]) -> Option<Arc<Container>> {
         let document = serde_json::from_slice::<Value>(trimmed(document)).ok()?;
         self.described.get(document.get("container")?.get("id")?.as_str()?).cloned()
-    }
-
-    fn of_cgroup(&mut self, path: &str) -> Option<Arc<Container>> {
-        if let Some(known) = self.by_cgroup.get(path) {
-            return known.clone();
-        }
-        let found = by_cgroup(path);
-        self.by_cgroup.insert(path.to_owned(), found.clone());
-        found
     }
 
     /// Stores the metadata in a JSON document.

@@ -42,15 +42,15 @@ pub(super) struct Descriptor {
 impl Descriptor {
     /// Creates an object without a name.
     pub(super) fn of(kind: FdKind) -> Self {
-        Self::named(kind, "")
+        Self::named(kind, Text::default())
     }
 
     /// Creates an object with a name.
-    pub(super) fn named(kind: FdKind, name: &str) -> Self {
+    pub(super) fn named(kind: FdKind, name: Text) -> Self {
         Self {
             kind,
-            name: name.into(),
-            raw_name: "".into(),
+            name,
+            raw_name: Text::default(),
             open_flags: 0,
             device: 0,
             inode: 0,

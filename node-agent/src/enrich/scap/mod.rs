@@ -7,6 +7,8 @@ mod call;
 mod containers;
 mod describe;
 mod descriptor;
+mod event_type;
+mod family;
 mod interfaces;
 mod parameters;
 mod path;

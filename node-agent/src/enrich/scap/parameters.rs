@@ -18,7 +18,7 @@ const AT_FDCWD: i64 = -100;
 
 /// Returns all parameters in order.
 pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
-    let known = call.row.parameters.iter().zip(&call.event.values);
+    let known = call.row.parameters.iter().zip(call.event.values.iter());
     known.map(|(row, bytes)| Parameter { name: row.name, value: value(state, call, row, bytes) }).collect()
 }
 
@@ -32,10 +32,10 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         _ if bytes.is_empty() => None,
         Bytes => Some(ParameterValue::Bytes(bytes.into())),
         Text => Some(text(&call::text(bytes))),
-        Path => Some(path(&call::text(bytes), || absolute_name(state, call, &call::text(bytes), None))),
+        Path => Some(path(state, call, &call::text(bytes), None)),
         RelativePath => {
-            let base = row.base.and_then(|base| signed(call.row.parameters[base].kind, call.event.values.get(base)?));
-            Some(path(&call::text(bytes), || absolute_name(state, call, &call::text(bytes), base)))
+            let base = row.base.and_then(|base| call.number_at(base));
+            Some(path(state, call, &call::text(bytes), base))
         }
         TextList => Some(text(&call::split_zero_terminated(bytes).join(" "))),
         Address => address::address(bytes).map(|address| text(&address.to_string())),
@@ -98,8 +98,8 @@ fn address_only(bytes: &[u8]) -> Option<ParameterValue> {
 }
 
 /// Creates a parameter for a path; a relative path also has its absolute form.
-fn path(given: &str, absolute: impl FnOnce() -> String) -> ParameterValue {
-    let resolved = (!given.is_empty() && !given.starts_with('/')).then(absolute);
+fn path(state: &CaptureState, call: Call<'_>, given: &str, base: Option<i64>) -> ParameterValue {
+    let resolved = (!given.is_empty() && !given.starts_with('/')).then(|| absolute_name(state, call, given, base));
     ParameterValue::Path { given: given.into(), resolved: resolved.map(Text::from) }
 }
 
@@ -113,7 +113,7 @@ fn descriptor(state: &CaptureState, call: Call<'_>, number: i64) -> ParameterVal
         number,
         kind: found.map(|found| found.kind),
         protocol: found.map_or(L4Protocol::Unknown, Descriptor::reported_l4),
-        name: found.map_or_else(|| "".into(), |found| found.name.clone()),
+        name: found.map_or_else(Text::default, |found| found.name.clone()),
     }
 }
 
@@ -123,18 +123,18 @@ fn process(state: &CaptureState, id: i64) -> ParameterValue {
     ParameterValue::Pid { id, name: known.map(|thread| thread.name().clone()) }
 }
 
-fn container_of(state: &CaptureState, call: Call<'_>) -> Text {
+fn container_of<'a>(state: &'a CaptureState, call: Call<'_>) -> &'a str {
     let thread = state.threads.get(call.event.tid);
-    let container = thread.and_then(|thread| state.containers.lookup(&thread.cgroups));
-    container.map_or_else(|| "".into(), |container| container.id)
+    let container = thread.and_then(|thread| state.containers.of(&thread.cgroups));
+    container.map_or("", |container| &container.id)
 }
 
 fn user(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
-    state.accounts.user_name(&container_of(state, call), id)
+    state.accounts.user_name(container_of(state, call), id)
 }
 
 fn group(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
-    state.accounts.group_name(&container_of(state, call), id)
+    state.accounts.group_name(container_of(state, call), id)
 }
 
 /// Creates a parameter for a system call without its own event type.
@@ -176,7 +176,7 @@ fn dynamic(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8
 pub(super) fn polled_descriptors(call: Call<'_>) -> Vec<(i64, u16)> {
     let lists = call.row.parameters.iter().position(|row| row.kind == ParameterKind::FdList);
     let bytes = lists.and_then(|index| call.event.values.get(index));
-    bytes.map(|bytes| pairs(bytes)).unwrap_or_default()
+    bytes.map(pairs).unwrap_or_default()
 }
 
 fn pairs(bytes: &[u8]) -> Vec<(i64, u16)> {

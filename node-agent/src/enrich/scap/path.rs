@@ -1,5 +1,7 @@
 //! Joins paths as Falco does for `.scap` files: without a known directory, the path remains relative.
 
+use std::borrow::Cow;
+
 /// Maximum length of a path.
 const PATH_BYTES_MAX: usize = 1024;
 
@@ -7,14 +9,17 @@ const PATH_BYTES_MAX: usize = 1024;
 const TOO_LONG: &str = "/DIR_TOO_LONG/FILENAME_TOO_LONG";
 
 /// Joins a directory and a relative path, and normalises the result without access to the file system.
-pub(super) fn join(directory: &str, path: &str) -> String {
+pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     if directory.len() + path.len() + 1 > PATH_BYTES_MAX {
-        return TOO_LONG.to_owned();
+        return TOO_LONG.into();
+    }
+    if crate::enrich::path::is_clean(path) {
+        return path.into();
     }
     if path.starts_with('/') || directory.is_empty() {
-        return clean(path);
+        return clean(path).into();
     }
-    clean(&format!("{directory}/{path}"))
+    clean(&format!("{directory}/{path}")).into()
 }
 
 fn clean(path: &str) -> String {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use tiercel_detection::event::{Capabilities, Process, ProcessKey, Text, Timestamp};
 
 use super::call::{split_zero_terminated, text};
+use super::containers::{Cgroups, Containers};
 use super::descriptor::DescriptorTable;
+use super::family::Cache;
 use crate::capture::scap::{CapturedEvent, ProcessEntry};
 
 /// Flags of clone in Falco's encoding.
@@ -37,17 +39,26 @@ pub(super) struct Thread {
     pub(super) gid: u32,
     pub(super) login_uid: u32,
     pub(super) cwd: String,
-    pub(super) cgroups: Vec<String>,
+    pub(super) cgroups: Cgroups,
     pub(super) descriptors: DescriptorTable,
+    /// The thread has exited. It is removed before the next event, or, if it is a main thread, after its last thread.
+    pub(super) has_exited: bool,
+    /// New parent of its children, if the exit event contains it.
+    pub(super) reaper: Option<i64>,
+    /// The value of [`super::threads::Threads::version`] after the latest change of this thread.
+    pub(super) version: u64,
+    pub(super) activity: Activity,
+}
+
+/// The state of a thread that changes often and is not part of its [`Process`].
+#[derive(Debug, Default)]
+pub(super) struct Activity {
     /// File descriptor of the latest event.
     pub(super) last_fd: i64,
     pub(super) fd_limit: i64,
     pub(super) memory_kib: [u64; 3],
     pub(super) page_faults: [u64; 2],
-    /// The thread has exited. It is removed before the next event, or, if it is a main thread, after its last thread.
-    pub(super) has_exited: bool,
-    /// New parent of its children, if the exit event contains it.
-    pub(super) reaper: Option<i64>,
+    pub(super) cache: Cache,
     /// Stored enter event of the current system call.
     pub(super) entry: Option<CapturedEvent>,
 }
@@ -55,7 +66,12 @@ pub(super) struct Thread {
 impl Thread {
     /// Creates a thread about which nothing is known.
     pub(super) fn unknown(tid: i64) -> Self {
-        let process = Process { key: key(tid), ..Process::unknown(0) };
+        Self::new(tid, Process::unknown(0))
+    }
+
+    /// Creates a thread of which only these attributes are known.
+    pub(super) fn new(tid: i64, mut process: Process) -> Self {
+        process.key = key(tid);
         Self {
             tid,
             pid: -1,
@@ -67,28 +83,25 @@ impl Thread {
             gid: u32::MAX,
             login_uid: u32::MAX,
             cwd: String::new(),
-            cgroups: Vec::new(),
+            cgroups: Cgroups::default(),
             descriptors: DescriptorTable::default(),
-            last_fd: -1,
-            fd_limit: 0,
-            memory_kib: [0; 3],
-            page_faults: [0; 2],
             has_exited: false,
             reaper: None,
-            entry: None,
+            version: 0,
+            activity: Activity { last_fd: -1, ..Activity::default() },
         }
     }
 
     /// Converts a thread in the list at the start of a capture.
-    pub(super) fn captured(entry: &ProcessEntry) -> Self {
+    pub(super) fn captured(entry: &ProcessEntry, containers: &mut Containers) -> Self {
         let mut thread = Self::unknown(entry.tid);
         (thread.pid, thread.ptid, thread.vtid, thread.flags) = (entry.pid, entry.ptid, entry.vtid, entry.flags);
         (thread.uid, thread.gid, thread.login_uid) = (entry.uid, entry.gid, entry.login_uid);
-        thread.fd_limit = entry.fd_limit;
-        thread.memory_kib = entry.memory_kib.map(u64::from);
-        thread.page_faults = entry.page_faults;
+        thread.activity.fd_limit = entry.fd_limit;
+        thread.activity.memory_kib = entry.memory_kib.map(u64::from);
+        thread.activity.page_faults = entry.page_faults;
         thread.set_cwd(&text(&entry.cwd));
-        thread.cgroups = cgroups(&entry.cgroups);
+        thread.cgroups = containers.cgroups(&entry.cgroups);
         let process = &mut thread.process;
         process.virtual_pid = entry.vpid;
         process.session_id = entry.sid;
@@ -157,7 +170,7 @@ impl Thread {
 
     /// Changes the current directory; the path may be relative to the previous one.
     pub(super) fn set_cwd(&mut self, directory: &str) {
-        let mut cwd = super::path::join(&self.cwd, directory);
+        let mut cwd = super::path::join(&self.cwd, directory).into_owned();
         if !cwd.ends_with('/') {
             cwd.push('/');
         }
@@ -168,20 +181,6 @@ impl Thread {
     pub(super) fn name(&self) -> &Text {
         &self.process.name
     }
-}
-
-/// Parses cgroups given as `subsystem=path`, and converts old names of subsystems.
-pub(super) fn cgroups(bytes: &[u8]) -> Vec<String> {
-    let renamed = |line: String| match line.split_once('=') {
-        None => line,
-        Some((subsystem, path)) => match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem) {
-            "perf" => format!("perf_event={path}"),
-            "mem" => format!("memory={path}"),
-            "io" => format!("blkio={path}"),
-            name => format!("{name}={path}"),
-        },
-    };
-    split_zero_terminated(bytes).into_iter().map(renamed).collect()
 }
 
 /// Returns the key of a process. `.scap` files contain no start times, so it consists only of the ID.

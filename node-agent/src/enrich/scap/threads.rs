@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use super::containers::Containers;
 use super::descriptor::{Descriptor, DescriptorTable};
 use super::interfaces::Interfaces;
-use super::thread::{Thread, clone};
+use super::thread::{Activity, Thread, clone};
 use crate::capture::scap::Metadata;
 
 /// Limit of threads; the same as in Falco.
@@ -18,21 +19,22 @@ const DEPTH_MAX: usize = 128;
 /// Threads by ID.
 #[derive(Debug, Default)]
 pub(super) struct Threads {
-    threads: FxHashMap<i64, Thread>,
+    threads: FxHashMap<i64, Box<Thread>>,
     /// Thread IDs by process.
     processes: FxHashMap<i64, BTreeSet<i64>>,
     /// Thread IDs by parent.
     children: FxHashMap<i64, BTreeSet<i64>>,
     /// Processes that become the parent of orphaned descendants.
     reapers: FxHashSet<i64>,
+    version: u64,
 }
 
 impl Threads {
     /// Returns the threads at the start of a capture.
-    pub(super) fn new(metadata: &Metadata) -> Self {
+    pub(super) fn new(metadata: &Metadata, containers: &mut Containers) -> Self {
         let interfaces = Interfaces::new(metadata);
-        let mut known: FxHashMap<i64, Thread> =
-            metadata.processes.iter().map(|entry| (entry.tid, Thread::captured(entry))).collect();
+        let mut known: FxHashMap<i64, Box<Thread>> =
+            metadata.processes.iter().map(|entry| (entry.tid, Box::new(Thread::captured(entry, containers)))).collect();
         for (tid, entries) in &metadata.descriptors {
             if let Some(thread) = known.get_mut(tid) {
                 for entry in entries {
@@ -119,19 +121,35 @@ impl Threads {
     }
 
     pub(super) fn get(&self, tid: i64) -> Option<&Thread> {
-        self.threads.get(&tid)
+        self.threads.get(&tid).map(Box::as_ref)
     }
 
+    /// Returns a thread to change it. What was built from it becomes outdated.
     pub(super) fn get_mut(&mut self, tid: i64) -> Option<&mut Thread> {
-        self.threads.get_mut(&tid)
+        let thread = self.threads.get_mut(&tid)?;
+        self.version += 1;
+        thread.version = self.version;
+        Some(thread)
+    }
+
+    pub(super) fn activity_mut(&mut self, tid: i64) -> Option<&mut Activity> {
+        self.threads.get_mut(&tid).map(|thread| &mut thread.activity)
+    }
+
+    /// Returns a number that increases when a thread is added, removed or changed, except for its activity and its file
+    /// descriptors.
+    pub(super) fn version(&self) -> u64 {
+        self.version
     }
 
     /// Adds or replaces a thread. If the table is full, a new one is ignored.
-    pub(super) fn insert(&mut self, thread: Thread) {
+    pub(super) fn insert(&mut self, mut thread: Thread) {
         if self.threads.len() < THREADS_MAX || self.threads.contains_key(&thread.tid) {
             let tid = thread.tid;
             self.unlink(tid);
-            self.threads.insert(tid, thread);
+            self.version += 1;
+            thread.version = self.version;
+            self.threads.insert(tid, Box::new(thread));
             self.link(tid);
         }
     }
@@ -202,21 +220,21 @@ impl Threads {
     }
 
     /// Returns the thread whose file descriptors a thread uses.
-    fn descriptor_owner(&self, tid: i64) -> Option<i64> {
+    fn descriptor_owner(&self, tid: i64) -> Option<&Thread> {
         let thread = self.get(tid)?;
         match thread.flags & clone::FILES {
-            0 => Some(tid),
-            _ => self.main_of(thread).map(|main| main.tid),
+            0 => Some(thread),
+            _ => self.main_of(thread),
         }
     }
 
     pub(super) fn descriptors(&self, tid: i64) -> Option<&DescriptorTable> {
-        self.get(self.descriptor_owner(tid)?).map(|thread| &thread.descriptors)
+        self.descriptor_owner(tid).map(|thread| &thread.descriptors)
     }
 
     pub(super) fn descriptors_mut(&mut self, tid: i64) -> Option<&mut DescriptorTable> {
-        let owner = self.descriptor_owner(tid)?;
-        self.get_mut(owner).map(|thread| &mut thread.descriptors)
+        let owner = self.descriptor_owner(tid)?.tid;
+        self.threads.get_mut(&owner).map(|thread| &mut thread.descriptors)
     }
 
     /// Returns the thread whose current directory a thread uses: that of its process.

@@ -3,7 +3,7 @@
 use super::super::conversion::{Conversion, ConversionRule::*, Step::*, conversion as c};
 
 #[rustfmt::skip]
-pub(super) const CONVERSIONS: [Conversion; 253] = [
+pub(super) static CONVERSIONS: [Conversion; 253] = [
     c(0, 2, Store, &[]),
     c(1, 1, Extend, &[EntryOrEmpty(1)]),
     c(2, 0, Extend, &[Empty, Empty, Empty]),

@@ -5,7 +5,9 @@ mod conversions;
 mod events;
 mod flags;
 
-use tiercel_detection::event::FlagTable;
+use std::sync::LazyLock;
+
+use tiercel_detection::event::{EventKind, FlagTable};
 
 use super::conversion::Conversion;
 
@@ -141,6 +143,7 @@ impl EventRow {
     }
 
     /// Returns the index of a parameter.
+    #[inline]
     pub fn position(&self, name: &str) -> Option<usize> {
         self.parameters.iter().position(|row| row.name == name)
     }
@@ -156,12 +159,25 @@ pub fn call(code: u16) -> Option<&'static str> {
     calls::CALLS.get(usize::from(code)).copied().filter(|name| !name.is_empty())
 }
 
+/// Returns the kind of events of a system call, given Falco's system call code.
+pub fn call_kind(code: u16) -> Option<EventKind> {
+    static KINDS: LazyLock<Vec<Option<EventKind>>> =
+        LazyLock::new(|| calls::CALLS.iter().map(|name| EventKind::from_name(name)).collect());
+    *KINDS.get(usize::from(code))?
+}
+
 /// Returns the conversion for events with this code and number of parameters.
 pub(super) fn conversion(code: u16, parameters: usize) -> Option<&'static Conversion> {
-    let key = |row: &Conversion| (row.code, usize::from(row.parameters));
-    let index = conversions::CONVERSIONS.binary_search_by_key(&(code, parameters), key).ok()?;
-    Some(&conversions::CONVERSIONS[index])
+    let first = *FIRST_CONVERSIONS.get(usize::from(code))?;
+    let mut of_code = conversions::CONVERSIONS[first..].iter().take_while(|row| row.code == code);
+    of_code.find(|row| usize::from(row.parameters) == parameters)
 }
+
+/// The index of the first conversion of each code.
+static FIRST_CONVERSIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    let first = |code| conversions::CONVERSIONS.partition_point(|row| usize::from(row.code) < code);
+    (0..events::EVENTS.len()).map(first).collect()
+});
 
 const fn event_row(name: &'static str, flags: u16, syscall: bool, parameters: &'static [ParameterRow]) -> EventRow {
     EventRow { name, flags, syscall, parameters }

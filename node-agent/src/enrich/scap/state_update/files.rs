@@ -1,5 +1,7 @@
 //! State changes by system calls on files, pipes and directories.
 
+use std::borrow::Cow;
+
 use tiercel_detection::event::FdKind;
 
 use super::super::call::Call;
@@ -8,7 +10,6 @@ use super::super::path::join;
 use super::super::state::CaptureState;
 use super::add;
 use crate::capture::scap::CapturedEvent;
-use crate::capture::scap::tables;
 
 /// Falco's encoding of `O_DIRECTORY`.
 const OPEN_DIRECTORY: u32 = 0x400;
@@ -33,9 +34,10 @@ pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else { return };
     let request = OpenRequest::new(call, entry);
     let kind = if request.flags & OPEN_DIRECTORY != 0 { FdKind::Directory } else { FdKind::File };
-    let path = joined(&directory_of(state, call, &request), &request.name);
-    let mut descriptor = Descriptor::named(kind, &path);
-    descriptor.raw_name = crate::enrich::path::without_repeated_slashes(&request.name).into();
+    let path = joined(directory_of(state, call, &request), &request.name);
+    let mut descriptor = Descriptor::named(kind, path.into());
+    let raw_name = crate::enrich::path::without_repeated_slashes(&request.name);
+    descriptor.raw_name = if *raw_name == *descriptor.name { descriptor.name.clone() } else { raw_name.into() };
     descriptor.open_flags = request.flags;
     descriptor.device = call.unsigned("dev").unwrap_or(0);
     descriptor.inode = call.unsigned("ino").unwrap_or(0);
@@ -44,21 +46,21 @@ pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
 
 /// Arguments of an open. Those in the enter event take precedence over the exit event, because another thread may have
 /// changed the path after the kernel has read it.
-struct OpenRequest {
-    name: String,
+struct OpenRequest<'a> {
+    name: Cow<'a, str>,
     flags: u32,
     dirfd: Option<i64>,
 }
 
-impl OpenRequest {
-    fn new(call: Call<'_>, entry: Option<&CapturedEvent>) -> Self {
+impl<'a> OpenRequest<'a> {
+    fn new(call: Call<'a>, entry: Option<&'a CapturedEvent>) -> Self {
         let name = call.text("name").or_else(|| call.text("path")).unwrap_or_default();
         let flags = match call.row.name {
             "creat" => layers(call.word("creat_flags").unwrap_or(0)),
             _ => call.word("flags").unwrap_or(0),
         };
         let given = Self { name, flags, dirfd: call.number("dirfd") };
-        let entry = entry.and_then(|event| Some(Call { event, row: tables::event(event.code)? }));
+        let entry = entry.and_then(Call::new);
         let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else { return given };
         match entry.text("name") {
             Some(name) if name != NO_PATH => Self {
@@ -82,38 +84,43 @@ fn layers(creat_flags: u32) -> u32 {
     }
 }
 
-fn directory_of(state: &CaptureState, call: Call<'_>, request: &OpenRequest) -> String {
+fn directory_of<'a>(state: &'a CaptureState, call: Call<'_>, request: &OpenRequest<'_>) -> &'a str {
     match call.row.name {
         "openat" | "openat2" => match request.dirfd {
-            None => String::new(),
+            None => "",
             dirfd => directory(state, call, &request.name, dirfd),
         },
-        "open_by_handle_at" => String::new(),
-        _ => state.threads.cwd(call.event.tid).to_owned(),
+        "open_by_handle_at" => "",
+        _ => state.threads.cwd(call.event.tid),
     }
 }
 
 /// Returns the directory to which a path is relative.
-pub(super) fn directory(state: &CaptureState, call: Call<'_>, path: &str, base: Option<i64>) -> String {
+pub(super) fn directory<'a>(state: &'a CaptureState, call: Call<'_>, path: &str, base: Option<i64>) -> &'a str {
     const AT_FDCWD: i64 = -100;
     let tid = call.event.tid;
     match base {
-        _ if path.starts_with('/') => String::new(),
-        None | Some(AT_FDCWD) => state.threads.cwd(tid).to_owned(),
+        _ if path.starts_with('/') => "",
+        None | Some(AT_FDCWD) => state.threads.cwd(tid),
         Some(fd) => match state.threads.descriptors(tid).and_then(|table| table.get(fd)) {
-            Some(directory) => directory.name.to_string(),
-            None => UNKNOWN_DIRECTORY.to_owned(),
+            Some(directory) => &directory.name,
+            None => UNKNOWN_DIRECTORY,
         },
     }
 }
 
 /// Returns the absolute path, as far as the directory is known.
-pub(in super::super) fn absolute(state: &CaptureState, call: Call<'_>, path: &str, base: Option<i64>) -> String {
-    joined(&directory(state, call, path, base), path)
+pub(in super::super) fn absolute<'a>(
+    state: &CaptureState,
+    call: Call<'_>,
+    path: &'a str,
+    base: Option<i64>,
+) -> Cow<'a, str> {
+    joined(directory(state, call, path, base), path)
 }
 
-fn joined(directory: &str, path: &str) -> String {
-    if directory == UNKNOWN_DIRECTORY { format!("{directory}/{path}") } else { join(directory, path) }
+fn joined<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
+    if directory == UNKNOWN_DIRECTORY { format!("{directory}/{path}").into() } else { join(directory, path) }
 }
 
 pub(super) fn directory_changed(state: &mut CaptureState, call: Call<'_>) {
@@ -150,7 +157,7 @@ fn change_directory(state: &mut CaptureState, call: Call<'_>, directory: &str) {
 /// The file descriptor is removed before the next event.
 pub(super) fn closed(state: &mut CaptureState, call: Call<'_>) {
     if let Some(fd) = call.number("fd").filter(|_| call.result().is_some_and(|result| result >= 0)) {
-        state.pending_removal.descriptors.push((call.event.tid, fd));
+        state.pending_removal.descriptor = Some((call.event.tid, fd));
     }
 }
 
@@ -179,7 +186,7 @@ fn duplicate(state: &mut CaptureState, call: Call<'_>, old: Option<i64>, close_o
 /// Adds a pidfd, through which file descriptors of that process can be duplicated.
 pub(super) fn process_opened(state: &mut CaptureState, call: Call<'_>) {
     let (Some(fd), Some(pid)) = (call.result(), call.number("pid")) else { return };
-    let mut descriptor = Descriptor::named(FdKind::Pidfd, &format!("{PIDFD_PREFIX}{pid}"));
+    let mut descriptor = Descriptor::named(FdKind::Pidfd, format!("{PIDFD_PREFIX}{pid}").into());
     descriptor.open_flags = call.word("flags").unwrap_or(0);
     add(state, call, fd, descriptor);
 }

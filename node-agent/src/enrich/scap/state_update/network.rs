@@ -60,7 +60,7 @@ pub(super) fn paired(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Descriptor> {
-    let fd = state.threads.get(call.event.tid)?.last_fd;
+    let fd = state.threads.get(call.event.tid)?.activity.last_fd;
     state.threads.descriptors_mut(call.event.tid)?.get_mut(fd)
 }
 
@@ -145,7 +145,7 @@ fn update_name(socket: &mut Descriptor) {
 pub(super) fn accepted(state: &mut CaptureState, call: Call<'_>) {
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else { return };
     let Some(tuple) = call.bytes("tuple").and_then(address::tuple) else { return };
-    let mut socket = Descriptor::named(FdKind::Unix, &tuple.to_string());
+    let mut socket = Descriptor::named(FdKind::Unix, tuple.to_string().into());
     socket.role = Role::Server;
     socket.connected = true;
     if let Tuple::Ip { source, destination, v6 } = tuple {

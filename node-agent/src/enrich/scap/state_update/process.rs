@@ -1,14 +1,16 @@
 //! State changes by creation, exec, changed credentials and exit of threads.
 
+use std::borrow::Cow;
+
 use tiercel_detection::event::{Capabilities, Process, Timestamp};
 
 use super::super::call::Call;
+use super::super::containers::Containers;
 use super::super::path::join;
 use super::super::state::CaptureState;
-use super::super::thread::{Thread, clone, key, texts};
+use super::super::thread::{Activity, Thread, clone, texts};
 use super::files::{UNKNOWN_DIRECTORY, closes_on_exec, directory};
 use crate::capture::scap::CapturedEvent;
-use crate::capture::scap::tables;
 
 /// A thread with the same ID that was added longer ago than this has exited without an event.
 const STALE_AFTER_NS: u64 = 2_000_000_000;
@@ -117,19 +119,16 @@ fn link_main(state: &mut CaptureState, call: Call<'_>, tid: i64, [pid, ptid, vir
 
 /// Returns a thread with the inherited attributes of its parent, if that is known.
 fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
-    let mut new = Thread::unknown(tid);
-    if known {
-        new.process = parent.process.clone();
-        new.process.key = key(tid);
-        new.login_uid = parent.login_uid;
+    if !known {
+        return Thread::unknown(tid);
     }
-    new
+    Thread { login_uid: parent.login_uid, ..Thread::new(tid, parent.process.clone()) }
 }
 
 /// Adds a thread. Threads use the file descriptors and the current directory of their main thread, processes get
 /// copies.
 fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: bool) {
-    set_program(&mut new, call);
+    set_program(&mut new, call, &mut state.containers);
     new.process.started_at = Timestamp(call.event.time_ns);
     let reported = call.unsigned("pidns_init_start_ts");
     let inside = new.flags & clone::NEWPID != 0 || new.is_in_pid_namespace();
@@ -160,24 +159,24 @@ fn set_names(thread: &mut Thread, call: Call<'_>) {
 }
 
 /// Sets the program and the resources in the event of a clone or exec.
-fn set_program(thread: &mut Thread, call: Call<'_>) {
+fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers) {
     set_names(thread, call);
     if let Some(cgroups) = call.bytes("cgroups") {
-        thread.cgroups = super::super::thread::cgroups(cgroups);
+        thread.cgroups = containers.cgroups(cgroups);
     }
     if let Some(limit) = call.number("fdlimit") {
-        thread.fd_limit = limit;
+        thread.activity.fd_limit = limit;
     }
-    set_resources(thread, call);
+    set_resources(&mut thread.activity, call);
     thread.uid = call.word("uid").unwrap_or(thread.uid);
     thread.gid = call.word("gid").unwrap_or(thread.gid);
 }
 
 /// Memory and page faults are either all present or all missing.
-fn set_resources(thread: &mut Thread, call: Call<'_>) {
+fn set_resources(activity: &mut Activity, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
-        thread.memory_kib = ["vm_size", "vm_rss", "vm_swap"].map(|name| call.unsigned(name).unwrap_or(0));
-        thread.page_faults = ["pgft_maj", "pgft_min"].map(|name| call.unsigned(name).unwrap_or(0));
+        activity.memory_kib = ["vm_size", "vm_rss", "vm_swap"].map(|name| call.unsigned(name).unwrap_or(0));
+        activity.page_faults = ["pgft_maj", "pgft_min"].map(|name| call.unsigned(name).unwrap_or(0));
     }
 }
 
@@ -187,10 +186,10 @@ pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&
         return;
     }
     link_executed(state, call);
-    let exe_path = call.text("trusted_exepath").or_else(|| given_path(state, call, entry?));
+    let exe_path = call.text("trusted_exepath").or_else(|| given_path(state, call, entry?).map(Cow::from));
     let Some(thread) = state.threads.get_mut(tid) else { return };
     thread.has_exited = false;
-    set_program(thread, call);
+    set_program(thread, call, &mut state.containers);
     if let Some(path) = exe_path {
         thread.set_exe_path(&path);
     }
@@ -235,19 +234,19 @@ fn link_executed(state: &mut CaptureState, call: Call<'_>) {
 fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Option<String> {
     const AT_EMPTY_PATH: u32 = 1;
     const NONE: &str = "<NA>";
-    let entry = Call { event: entry, row: tables::event(entry.code)? };
+    let entry = Call::new(entry)?;
     let name = |name: &str| entry.text(name).unwrap_or_default();
     if entry.row.name == "execve" {
         let name = name("filename");
-        return Some(if name == NONE { name } else { join(state.threads.cwd(call.event.tid), &name) });
+        return Some(if name == NONE { name.into() } else { join(state.threads.cwd(call.event.tid), &name).into() });
     }
     let (name, dirfd) = (name("pathname"), entry.number("dirfd").unwrap_or(0));
     let directory = directory(state, call, &name, Some(dirfd));
     Some(match entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
         _ if directory == UNKNOWN_DIRECTORY => NONE.to_owned(),
-        true => join("", &directory),
-        false if name == NONE => name,
-        false => join(&directory, &name),
+        true => join("", directory).into(),
+        false if name == NONE => name.into(),
+        false => join(directory, &name).into(),
     })
 }
 
@@ -278,7 +277,7 @@ pub(super) fn exited(state: &mut CaptureState, call: Call<'_>) {
     if let Some(thread) = state.threads.get_mut(tid) {
         thread.has_exited = true;
         thread.reaper = call.number("reaper_tid").filter(|reaper| *reaper > 0);
-        state.pending_removal.threads.push(tid);
+        state.pending_removal.thread = Some(tid);
     }
 }
 
@@ -323,8 +322,8 @@ pub(super) fn namespace_changed(state: &mut CaptureState, call: Call<'_>) {
 }
 
 pub(super) fn switched(state: &mut CaptureState, call: Call<'_>) {
-    if let Some(thread) = state.threads.get_mut(call.event.tid) {
-        set_resources(thread, call);
+    if let Some(activity) = state.threads.activity_mut(call.event.tid) {
+        set_resources(activity, call);
     }
 }
 
@@ -332,11 +331,11 @@ pub(super) fn switched(state: &mut CaptureState, call: Call<'_>) {
 pub(super) fn memory_changed(state: &mut CaptureState, call: Call<'_>) {
     let thread = state.threads.get(call.event.tid);
     let main = thread.and_then(|thread| state.threads.main_of(thread)).map_or(call.event.tid, |main| main.tid);
-    let Some(thread) = state.threads.get_mut(main) else { return };
-    thread.memory_kib[0] = call.unsigned("vm_size").unwrap_or(thread.memory_kib[0]);
+    let Some(activity) = state.threads.activity_mut(main) else { return };
+    activity.memory_kib[0] = call.unsigned("vm_size").unwrap_or(activity.memory_kib[0]);
     if let Some(swap) = call.unsigned("vm_swap") {
-        thread.memory_kib[1] = call.unsigned("vm_rss").unwrap_or(0);
-        thread.memory_kib[2] = swap;
+        activity.memory_kib[1] = call.unsigned("vm_rss").unwrap_or(0);
+        activity.memory_kib[2] = swap;
     }
 }
 
@@ -350,7 +349,7 @@ pub(super) fn limit_reported(state: &mut CaptureState, call: Call<'_>) {
     let is_open_files = call.number("resource") == Some(RLIMIT_NOFILE) && call.result().is_some_and(|it| it >= 0);
     let main = state.threads.get(about).filter(|_| is_open_files).and_then(|thread| state.threads.main_of(thread));
     let main = main.map(|main| main.tid);
-    if let (Some(main), Some(limit)) = (main.and_then(|main| state.threads.get_mut(main)), limit) {
+    if let (Some(main), Some(limit)) = (main.and_then(|main| state.threads.activity_mut(main)), limit) {
         main.fd_limit = limit;
     }
 }

@@ -1,0 +1,106 @@
+//! Builds the process of an event and its relatives. They are cached until the state that they were built from changes.
+
+use std::sync::Arc;
+
+use tiercel_detection::event::Process;
+
+use super::state::CaptureState;
+use super::thread::{Thread, key};
+
+/// The processes in the events of a thread.
+#[derive(Debug, Clone)]
+pub(super) struct Family {
+    pub(super) process: Arc<Process>,
+    /// The ancestors, parent first.
+    pub(super) lineage: Arc<[Arc<Process>]>,
+    /// The leaders of the session, of the process group in the PID namespace, and of the process group.
+    pub(super) leaders: [Option<Arc<Process>>; 3],
+}
+
+/// What was built for a thread, with the versions of the state at that time.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    process: Option<([Option<u64>; 3], Arc<Process>)>,
+    family: Option<([u64; 2], Family)>,
+}
+
+impl CaptureState {
+    /// Returns the processes for an event of the thread.
+    pub(super) fn family(&mut self, tid: i64) -> Family {
+        let versions = [self.threads.version(), self.inventory_version];
+        if let Some((cached, family)) = self.threads.get(tid).and_then(|thread| thread.activity.cache.family.as_ref())
+            && *cached == versions
+        {
+            return family.clone();
+        }
+        let family = self.build_family(tid);
+        if let Some(activity) = self.threads.activity_mut(tid) {
+            activity.cache.family = Some((versions, family.clone()));
+        }
+        family
+    }
+
+    fn build_family(&mut self, tid: i64) -> Family {
+        let ancestors = self.threads.ancestors(tid);
+        let leaders = [
+            self.leader(tid, &ancestors, |it| it.session_id, false),
+            self.leader(tid, &ancestors, |it| it.virtual_group_id, false),
+            self.leader(tid, &ancestors, |it| it.group_id, true),
+        ];
+        let ancestors: Vec<i64> = ancestors.into_iter().map(|thread| thread.tid).collect();
+        Family {
+            process: self.process(tid),
+            lineage: ancestors.into_iter().map(|tid| self.process(tid)).collect(),
+            leaders: leaders.map(|leader| leader.map(|tid| self.process(tid))),
+        }
+    }
+
+    /// Returns the leader of a session or process group. On the host, this is the process with that ID. In a PID namespace,
+    /// or if that process has exited, it is the oldest in an unbroken sequence of ancestors with the same ID, without the
+    /// process itself.
+    fn leader(&self, tid: i64, ancestors: &[&Thread], id: fn(&Process) -> i64, on_host: bool) -> Option<i64> {
+        let thread = self.threads.get(tid)?;
+        let main = self.threads.main_of(thread)?;
+        let wanted = id(&thread.process);
+        if wanted == -1 {
+            return None;
+        }
+        let direct = || self.threads.get(wanted).map(|leader| leader.tid);
+        let oldest = || ancestors.iter().take_while(|it| id(&it.process) == wanted).last().map(|it| it.tid);
+        if on_host || main.process.virtual_pid == main.pid { direct().or_else(oldest) } else { oldest() }
+    }
+
+    fn process(&mut self, tid: i64) -> Arc<Process> {
+        let Some(thread) = self.threads.get(tid) else { return Arc::new(Process::unknown(0)) };
+        let main = self.threads.main_of(thread);
+        let versions = [Some(thread.version), main.map(|main| main.version), Some(self.inventory_version)];
+        if let Some((cached, process)) = &thread.activity.cache.process
+            && *cached == versions
+        {
+            return process.clone();
+        }
+        let process = Arc::new(self.build_process(thread, main.unwrap_or(thread)));
+        if let Some(activity) = self.threads.activity_mut(tid) {
+            activity.cache.process = Some((versions, process.clone()));
+        }
+        process
+    }
+
+    fn build_process(&self, thread: &Thread, main: &Thread) -> Process {
+        let container = self.containers.of(&thread.cgroups);
+        let container_id = container.map_or("", |container| &container.id);
+        Process {
+            key: key(thread.pid),
+            pid: thread.pid,
+            parent_pid: main.ptid,
+            environment: main.process.environment.clone(),
+            cwd: self.threads.cwd(thread.tid).into(),
+            cgroup: thread.cgroups.text.clone(),
+            container: container.cloned(),
+            user: self.accounts.user(container_id, thread.uid),
+            group: self.accounts.group(container_id, thread.gid),
+            login_user: self.accounts.user(container_id, thread.login_uid),
+            ..thread.process.clone()
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Evaluates capture files as fast as possible.
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::thread;
+
+use jiff::tz::TimeZone;
+use tiercel_detection::{Alert, OutputContext, RuleSet, TimeFormat};
+
+use crate::capture::Progress;
+use crate::capture::scap::{CapturedEvent, Reader};
+use crate::detect::{Detector, EnginePool};
+use crate::enrich::scap::CaptureState;
+use crate::input::Input;
+
+/// Batches of a `.tcap` file that exist at the same time. The reader waits when all of them are filled.
+const BATCHES: usize = 8;
+
+/// Events of a `.scap` file that are evaluated before their alerts are passed on.
+const BATCH_EVENTS: u64 = 4096;
+
+/// The result of a replay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replayed {
+    /// Events that were read. In older `.scap` files, most enter events are part of their exit events.
+    pub events: u64,
+    /// Events that are missing in a `.tcap` file.
+    pub dropped: u64,
+}
+
+/// Evaluates a `.tcap` or `.scap` file on this number of threads, and passes the alerts to `output` in the order of their
+/// events.
+///
+/// # Errors
+/// If `output` fails, or the file is damaged. The alerts before the damage in a `.scap` file are passed first.
+pub fn replay(
+    path: &Path,
+    rules: RuleSet,
+    threads: NonZeroUsize,
+    mut output: impl FnMut(Alert) -> anyhow::Result<()>,
+) -> anyhow::Result<Replayed> {
+    if Reader::is_capture(path)? {
+        scap(path, rules, threads, &mut output)
+    } else {
+        tcap(path, rules, threads, &mut output)
+    }
+}
+
+type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
+
+fn tcap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) -> anyhow::Result<Replayed> {
+    let Input { mut source, enricher, context, .. } = Input::recording(path)?;
+    let mut detector = Detector::with_threads(enricher, rules, context, threads);
+    let read = |batch: &mut Vec<_>| {
+        batch.clear();
+        Ok(source.next_batch(batch)?.progress != Progress::Finished)
+    };
+    read_ahead(threads, read, |batch| detector.handle(batch).into_iter().try_for_each(&mut *output))?;
+    Ok(Replayed { events: detector.counters().received, dropped: source.drops().dropped() })
+}
+
+/// Reads on the calling thread: passing an event to another core costs as much as decoding it.
+fn scap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) -> anyhow::Result<Replayed> {
+    let (mut reader, metadata) = Reader::open(path)?;
+    let mut state = CaptureState::new(&metadata);
+    state.set_rules(&rules);
+    let context = OutputContext {
+        hostname: metadata.machine.hostname.as_str().into(),
+        time_zone: TimeZone::system(),
+        time_format: TimeFormat::default(),
+    };
+    let mut engines = EnginePool::new(rules, context, threads);
+    let mut events = 0;
+    let mut captured = CapturedEvent::default();
+    let mut flush = |engines: &mut EnginePool| {
+        let mut alerts = Vec::new();
+        engines.finish(&mut alerts);
+        alerts.into_iter().try_for_each(&mut *output)
+    };
+    loop {
+        let has_more = reader.read_event(&mut captured);
+        if !matches!(has_more, Ok(true)) {
+            flush(&mut engines)?;
+            has_more?;
+            return Ok(Replayed { events, dropped: 0 });
+        }
+        if let Some(event) = state.handle(&captured) {
+            engines.evaluate(event);
+        }
+        events += 1;
+        if events.is_multiple_of(BATCH_EVENTS) {
+            flush(&mut engines)?;
+        }
+    }
+}
+
+/// Calls `read` and then `evaluate` for each batch, until `read` returns false or one of them fails. With several threads,
+/// `read` has its own. It gets the used batches back, because memory is freed faster by the thread that has allocated it.
+fn read_ahead<T: Send>(
+    threads: NonZeroUsize,
+    mut read: impl FnMut(&mut Vec<T>) -> anyhow::Result<bool> + Send,
+    mut evaluate: impl FnMut(&[T]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    if threads == NonZeroUsize::MIN {
+        let mut batch = Vec::new();
+        loop {
+            let has_more = read(&mut batch);
+            evaluate(&batch)?;
+            if !has_more? {
+                return Ok(());
+            }
+        }
+    }
+    thread::scope(|scope| {
+        let (to_evaluation, filled) = crossbeam_channel::bounded(BATCHES);
+        let (to_reader, used) = crossbeam_channel::bounded(BATCHES);
+        let reader = scope.spawn(move || {
+            for mut batch in std::iter::repeat_with(Vec::new).take(BATCHES).chain(used) {
+                let has_more = read(&mut batch);
+                if to_evaluation.send(batch).is_err() || !has_more? {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        for batch in filled {
+            evaluate(&batch)?;
+            // This fails only if the reader has finished.
+            drop(to_reader.send(batch));
+        }
+        reader.join().expect("a panic ends the process")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads the numbers from 1, one per batch. Both sides fail after the given number.
+    #[track_caller]
+    fn check(last_read: usize, last_evaluated: usize, expected: &str) {
+        for threads in [1, 2] {
+            let mut number = 0;
+            let read = |batch: &mut Vec<usize>| {
+                number += 1;
+                *batch = vec![number];
+                anyhow::ensure!(number < last_read, "damaged");
+                Ok(true)
+            };
+            let mut evaluated = Vec::new();
+            let result = read_ahead(NonZeroUsize::new(threads).unwrap(), read, |batch| {
+                evaluated.extend_from_slice(batch);
+                anyhow::ensure!(evaluated.len() < last_evaluated, "closed");
+                Ok(())
+            });
+            assert_eq!(result.unwrap_err().to_string(), expected);
+            assert_eq!(evaluated, (1..=last_read.min(last_evaluated)).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn events_before_damage_are_evaluated_in_order() {
+        check(100, usize::MAX, "damaged");
+    }
+
+    #[test]
+    fn failing_output_stops_the_reader() {
+        check(usize::MAX, 100, "closed");
+    }
+}

@@ -1,0 +1,37 @@
+//! Events contain every field that a rule reads, although the others may be left out.
+
+use std::path::Path;
+
+use tiercel_agent::capture::scap::Reader;
+use tiercel_agent::enrich::scap::CaptureState;
+use tiercel_detection::field::{FieldId, FieldRef};
+use tiercel_detection::{Alert, RuleFile};
+
+use super::{engine, folder, part};
+
+/// Returns the alerts of a rule that prints the field: for complete events, and for those that are limited to the rule.
+fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
+    let text = format!("- {{rule: r, desc: d, priority: INFO, condition: evt.type = open, output: '%{field}'}}");
+    let mut engine = engine(&[RuleFile { name: "field.yaml".to_owned(), text }]);
+    let (mut reader, metadata) = Reader::open(capture).unwrap();
+    let mut states = [CaptureState::new(&metadata), CaptureState::new(&metadata)];
+    states[1].set_rules(engine.rules());
+    let mut alerts = [Vec::new(), Vec::new()];
+    while let Some(captured) = reader.next_event().unwrap() {
+        for (state, alerts) in states.iter_mut().zip(&mut alerts) {
+            state.handle(&captured).inspect(|event| engine.evaluate(event, alerts));
+        }
+    }
+    alerts
+}
+
+#[test]
+fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
+    let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else { return };
+    let names = FieldId::all().map(|id| id.field().name).filter(|name| FieldRef::parse(name).is_ok());
+    for name in names.filter(|name| ["proc.", "thread.", "fd.types"].iter().any(|prefix| name.starts_with(prefix))) {
+        let [complete, limited] = alerts(&capture, name);
+        assert_eq!(complete.len(), 4, "{name}");
+        assert_eq!(limited, complete, "{name}");
+    }
+}
