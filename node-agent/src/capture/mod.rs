@@ -46,7 +46,7 @@ pub(crate) use kernel_support::raise_locked_memory_limit;
 pub(crate) use memory::release_free;
 pub(crate) use metrics::queued_batches;
 pub use named_files::NamedFile;
-pub(crate) use named_files::{NAMED_PATHS_MAX, named_files};
+pub(crate) use named_files::{NAMED_PATHS_MAX, named_files, named_files_with_volumes};
 pub(crate) use namespaces::{host_namespaces, namespaces};
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use scope::{Scope, ScopeError};

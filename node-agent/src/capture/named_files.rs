@@ -24,17 +24,31 @@ pub struct NamedFile {
     pub inode: u64,
 }
 
-/// Returns the files that currently exist at these paths.
+/// Returns the files that currently exist at these paths, with the devices that records contain.
 pub(crate) fn named_files(paths: &[Text]) -> Vec<NamedFile> {
     let mounts = Mounts::read();
-    paths.iter().filter_map(|path| named_file(path, &mounts)).collect()
+    paths.iter().filter_map(|path| Some(named_file(path, &mounts)?.0)).collect()
 }
 
+/// Like [`named_files`]. A file for which `stat` reports another device is followed by a copy with that one.
+pub(crate) fn named_files_with_volumes(paths: &[Text]) -> Vec<NamedFile> {
+    let mounts = Mounts::read();
+    let mut files = Vec::new();
+    for (file, device) in paths.iter().filter_map(|path| named_file(path, &mounts)) {
+        let in_volume = (device != file.device).then(|| NamedFile { device, ..file.clone() });
+        files.push(file);
+        files.extend(in_volume);
+    }
+    files
+}
+
+/// Returns the file and the device that `stat` reports.
+///
 /// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to different files in each
 /// process.
-fn named_file(path: &Text, mounts: &Mounts) -> Option<NamedFile> {
+fn named_file(path: &Text, mounts: &Mounts) -> Option<(NamedFile, u64)> {
     let canonical = resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;
     let metadata = fs::metadata(host_path(&canonical)).ok().filter(fs::Metadata::is_file)?;
     let device = mounts.device_of(&canonical, metadata.dev());
-    Some(NamedFile { path: path.clone(), device, inode: metadata.ino() })
+    Some((NamedFile { path: path.clone(), device, inode: metadata.ino() }, metadata.dev()))
 }

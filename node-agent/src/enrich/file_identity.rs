@@ -3,6 +3,9 @@
 //! A hard link, a bind mount and `/proc/self/root/...` refer to the same device and inode number as the path in the
 //! rule. The map from these numbers to paths is rebuilt every few seconds, because a path can refer to another file
 //! later. File systems reuse inode numbers, so a file that is found under an unexpected path is verified first.
+//!
+//! The subvolumes of btrfs and the layers of an overlay (here: volumes) number their files independently, but have one
+//! device in records. Only `stat` tells them apart.
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -41,6 +44,23 @@ struct KnownFile {
     names: SmallVec<[Text; 1]>,
     /// Other paths that were verified to refer to the same file.
     verified: SmallVec<[Text; 1]>,
+    /// The device of its volume, if files of other volumes can have the same numbers.
+    volume: Option<u64>,
+}
+
+impl KnownFile {
+    /// Returns whether a file with the numbers of this one belongs to another volume. `look_up` finds it by its path.
+    fn is_in_other_volume(&self, file: &FileObject, look_up: impl FnOnce() -> Option<NamedFile>) -> bool {
+        let Some(volume) = self.volume else { return false };
+        // The mount of a directory can be gone before the lookup, but it keeps the last name.
+        if self.names.iter().any(|name| name.rsplit('/').next() == file.path.rsplit('/').next()) {
+            return false;
+        }
+        match look_up().filter(|found| found.inode == file.inode) {
+            Some(found) => found.device != volume,
+            None => file.links < 2,
+        }
+    }
 }
 
 impl FileIdentities {
@@ -69,15 +89,28 @@ impl FileIdentities {
     }
 
     /// Returns the paths in rules that refer to this file; for an overlay also by the file in its layer. An unknown
-    /// file with several hard links causes a rebuild, at most once per second.
-    pub(super) fn paths_of(&mut self, file: &FileObject, now_ns: u64, host: &mut dyn Host) -> &[Text] {
+    /// file with several hard links causes a rebuild, at most once per second. `pids` returns processes that see the
+    /// file at its path.
+    pub(super) fn paths_of(
+        &mut self,
+        file: &FileObject,
+        pids: impl FnOnce() -> Vec<u32>,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> &[Text] {
+        // A directory or a pipe can get the number of a replaced file. The type is 0 if it is unknown.
+        if !matches!(file.mode & TYPE_MASK, REGULAR | 0) {
+            return &[];
+        }
         let visible = (file.device, file.inode);
         let key = file.in_layer.filter(|_| !self.files.contains_key(&visible)).unwrap_or(visible);
-        let may_be_link = file.links > 1 && file.mode & TYPE_MASK == REGULAR && !self.files.contains_key(&key);
+        let may_be_link = file.links > 1 && !self.files.contains_key(&key);
         if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns)) || self.is_outdated(key, file, host) {
             self.refresh(now_ns, host);
         }
-        self.files.get(&key).map_or(&[], |known| known.names.as_slice())
+        let look_up = || host.resolve(&pids(), &file.path);
+        let known = self.files.get(&key).filter(|known| !known.is_in_other_volume(file, look_up));
+        known.map_or(&[], |known| known.names.as_slice())
     }
 
     /// Returns whether the inode number now belongs to a new file. A file with several hard links is assumed to be the
@@ -85,7 +118,7 @@ impl FileIdentities {
     fn is_outdated(&mut self, key: (u64, u64), file: &FileObject, host: &mut dyn Host) -> bool {
         let Some(known) = self.files.get_mut(&key) else { return false };
         let is_expected = known.names.contains(&file.path) || known.verified.contains(&file.path);
-        if is_expected || file.links != 1 || known.verified.len() >= VERIFIED_MAX {
+        if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
             return false;
         }
         let is_same = host.named_files(&known.names).iter().any(|named| (named.device, named.inode) == key);
@@ -105,8 +138,12 @@ impl FileIdentities {
         if self.paths.is_empty() {
             return;
         }
-        for NamedFile { path, device, inode } in host.named_files(&self.paths) {
-            self.files.entry((device, inode)).or_default().names.push(path);
+        let mut files = host.named_files(&self.paths).into_iter().peekable();
+        while let Some(NamedFile { path, device, inode }) = files.next() {
+            let known = self.files.entry((device, inode)).or_default();
+            known.volume =
+                files.peek().filter(|next| next.path == path && next.device != device).map(|next| next.device);
+            known.names.push(path);
         }
     }
 }

@@ -16,7 +16,9 @@ use super::host::{
 };
 use super::name_service::NameService;
 use super::{process::ticks_of, scan};
-use crate::capture::{NamedFile, ProcessIter, host_namespaces, host_path, host_proc, host_root_of, named_files};
+use crate::capture::{
+    NamedFile, ProcessIter, host_namespaces, host_path, host_proc, host_root_of, named_files_with_volumes,
+};
 use crate::clock::{boot_ns, now};
 
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
@@ -125,7 +127,7 @@ impl Host for LinuxHost {
     }
 
     fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
-        named_files(paths)
+        named_files_with_volumes(paths)
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
@@ -219,7 +221,7 @@ mod tests {
             texts(&[&file, directory.path(), Path::new("/dev/null"), Path::new("/proc/self/stat"), Path::new("/x/y")]);
         let found = LinuxHost::new().named_files(&paths);
         let inode = fs::metadata(&file).unwrap().ino();
-        assert_eq!(found.iter().map(|named| (&named.path, named.inode)).collect::<Vec<_>>(), [(&paths[0], inode)]);
+        assert!(!found.is_empty() && found.iter().all(|named| (&named.path, named.inode) == (&paths[0], inode)));
     }
 
     #[test]

@@ -82,6 +82,39 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     check_names(&agent, "Tiercel internal: agent process accessed", 1, "user root");
 }
 
+#[test]
+fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
+    const OVERLAY: &str = "
+        mkdir lower upper merged bound
+        mount -t tmpfs none lower
+        mount -t tmpfs none upper
+        mkdir upper/files upper/work
+        (cd lower; touch $(seq 20) secret)
+        mount -t overlay none -o lowerdir=lower,upperdir=upper/files,workdir=upper/work,xino=off merged";
+    const WRITES_AND_READS: &str = r#"
+        touch renamed $(seq -f merged/new%g 40)
+        twin=$(find merged/new* -inum $(stat -c %i merged/secret))
+        ln "$twin" merged/link
+        cat merged/link
+        unshare --mount sh -c "mount --bind merged bound; cat bound/secret"
+        mount --bind merged/secret renamed
+        cat renamed merged/secret
+        timeout 30 sh -c "until grep -qs \<merged/secret alerts.jsonl; do sleep 0.1; done" "#;
+    if !can_capture() {
+        return;
+    }
+    let folder = with_rules();
+    let shown = folder.path().display().to_string();
+    let condition = format!("evt.type = openat and fd.name = {shown}/merged/secret");
+    fs::write(folder.path().join("rules.d/secret.yaml"), rule("Secret", &condition, "<%fd.nameraw >")).unwrap();
+    let mut shell = Shell::start();
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", OVERLAY);
+    shell.run(&format!("nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'", agent.pid()));
+    for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
+        check_names(&agent, "Secret", number, name);
+    }
+}
+
 /// Starts a container with a shell that reads commands from the named pipe `commands`, open as descriptor 3.
 const START_CONTAINER: &str = r#"
     mkdir -p rootfs/bin rootfs/etc

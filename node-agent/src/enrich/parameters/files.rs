@@ -2,7 +2,7 @@
 
 use tiercel_detection::event::{FdKind, FileDescriptor, Text};
 
-use super::{AT_FDCWD, EMPTY, ParameterContext, unknown_descriptor};
+use super::{AT_FDCWD, EMPTY, ParameterContext, links, unknown_descriptor};
 use crate::capture::kernel_event::{FileObject, UserPath};
 use crate::enrich::path;
 
@@ -53,7 +53,8 @@ pub(super) fn descriptor(number: i64, file: &FileObject, context: &mut Parameter
 /// Adds further paths of a file: the one resolved by the kernel, and those in rules that refer to the same file.
 pub(super) fn add_aliases(fd: &mut FileDescriptor, file: &FileObject, context: &mut ParameterContext<'_>) {
     let resolved = (file.path.starts_with('/') && !file.truncated).then_some(&file.path);
-    let in_rules = context.identities.paths_of(file, context.now_ns, context.host);
+    let pids = || links::with_same_mounts(&context.process, context.lineage);
+    let in_rules = context.identities.paths_of(file, pids, context.now_ns, context.host);
     for alias in resolved.into_iter().chain(in_rules) {
         add_alias(fd, alias);
     }

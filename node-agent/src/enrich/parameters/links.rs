@@ -1,7 +1,9 @@
 //! Resolves the symbolic links in paths for which the kernel provides no file. This happens shortly after the call, so
 //! the results are only further names: the given path is always evaluated too.
 
-use tiercel_detection::event::{EventKind, PathAlias, Text, kinds};
+use std::sync::Arc;
+
+use tiercel_detection::event::{EventKind, PathAlias, Process, Text, kinds};
 
 use super::{ParameterContext, word};
 use crate::capture::NamedFile;
@@ -64,12 +66,14 @@ fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
     resolve(&whole, context).map_or_else(|| path::clean(&whole).into(), |file| file.path)
 }
 
-/// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
 fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
-    let family = context.lineage.iter().rev().chain([&context.process]);
-    let same_mounts = family.filter(|process| process.mount_namespace == context.process.mount_namespace);
-    let pids: Vec<u32> = same_mounts.map(|process| process.key.pid).collect();
-    context.host.resolve(&pids, whole)
+    context.host.resolve(&with_same_mounts(&context.process, context.lineage), whole)
+}
+
+/// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
+pub(super) fn with_same_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
+    let family = lineage.iter().rev().chain([process]);
+    family.filter(|other| other.mount_namespace == process.mount_namespace).map(|other| other.key.pid).collect()
 }
 
 /// Returns an absolute path in which `..` is kept, because it can follow a link.

@@ -154,6 +154,11 @@ fn reused_inodes_get_no_stale_alias() {
     assert_eq!(names(&mut enricher, "/etc/group", file("/etc/group")), ["/etc/group"]);
     let replaced = FileObject { inode: 99, ..file("/mnt/shadow") };
     assert_eq!(names(&mut enricher, "/mnt/shadow", replaced), ["/mnt/shadow", "/etc/shadow"]);
+    host.edit(|data| data.files = shadow(77));
+    let directory = FileObject { inode: 99, links: 2, mode: 0o040_755, ..file("/tmp/directory") };
+    assert_eq!(names(&mut enricher, "/tmp/directory", directory), ["/tmp/directory"]);
+    let deleted = FileObject { inode: 99, links: 0, ..file("/tmp/deleted") };
+    assert_eq!(names(&mut enricher, "/tmp/deleted", deleted), ["/tmp/deleted"]);
 }
 
 #[test]
