@@ -219,6 +219,18 @@ structures! {
         count: u32,
     }
 
+    /// The type of a descriptor above the standard streams.
+    InheritedDescriptor = "inherited_descriptor", 20 bytes {
+        /// Its number.
+        number: u16,
+        /// `i_mode` of its file.
+        mode: u16,
+        /// Address family of a socket, otherwise 0.
+        family: u16,
+        /// Start of the name of a file outside a directory tree, filled with zero bytes.
+        name: [u8; 14],
+    }
+
     /// A successful or failed execution of a program.
     ExecRecord = "exec_record", 272 bytes {
         /// Header.
@@ -241,8 +253,8 @@ structures! {
         cwd: Span,
         /// `EXEC_*` bits.
         flags: u32,
-        /// Padding.
-        padding: u32,
+        /// An [`InheritedDescriptor`] for each open descriptor from 3 to 63.
+        inherited: Span,
         /// The descriptors of the new program.
         descriptors: Descriptors,
     }

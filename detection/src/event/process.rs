@@ -50,6 +50,8 @@ pub struct Capabilities {
 pub struct Descriptors {
     /// Type and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...); `None` for a closed one.
     pub standard: [Option<(FdKind, Text)>; 3],
+    /// Number and type of the descriptors 3 to 63 at an exec. Later changes are not captured.
+    pub inherited: Box<[(u16, FdKind)]>,
     /// Number of open descriptors.
     pub count: u32,
 }

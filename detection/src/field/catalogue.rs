@@ -204,7 +204,7 @@ fields! {
     FdSproto "fd.sproto": Descriptor Text "CHARBUF" None [] "service name of the server port";
     FdType "fd.type": Descriptor Text "CHARBUF" None [] "file, directory, ipv4, ipv6, unix, pipe, event, signalfd, eventpoll, inotify, timerfd, netlink, bpf, io_uring, memfd, pidfd, ...";
     FdTypechar "fd.typechar": Descriptor Text "CHARBUF" None [] "fd.type as one character";
-    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST LATE] "types of all open descriptors, or of one by number; descriptors 0 to 2 as in proc.stdin.type";
+    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST LATE] "types of all open descriptors, or of one by number; descriptors 0 to 2 as in proc.stdin.type; if the process has exited, 3 to 63 as at its exec";
     FdUid "fd.uid": Descriptor Text "CHARBUF" None [] "thread ID followed by the descriptor number";
     FdlistCips "fdlist.cips": Poll Text "CHARBUF" None [UNSET] "client addresses of the descriptors of poll";
     FdlistCports "fdlist.cports": Poll Text "CHARBUF" None [UNSET] "client ports of the descriptors of poll";

@@ -45,6 +45,46 @@ __noinline u32 count_descriptors(void)
 	return count;
 }
 
+__noinline u32 append_descriptor_type(s32 number)
+{
+	struct scratch *scratch = scratch_of_cpu();
+	struct file *file = file_of_fd(number);
+	struct inherited_descriptor *out;
+	struct dentry *dentry;
+	struct socket *socket;
+
+	if (!scratch || !file)
+		return 0;
+	out = &scratch->inherited;
+	*out = (struct inherited_descriptor){ .number = number, .mode = BPF_CORE_READ(file, f_inode, i_mode) };
+	if ((out->mode & S_IFMT) == S_IFSOCK) {
+		socket = BPF_CORE_READ(file, private_data);
+		out->family = BPF_CORE_READ(socket, sk, __sk_common.skc_family);
+	} else {
+		dentry = BPF_CORE_READ(file, f_path.dentry);
+		if (BPF_CORE_READ(dentry, d_parent) == dentry)
+			bpf_probe_read_kernel_str(out->name, sizeof(out->name), BPF_CORE_READ(dentry, d_name.name));
+	}
+	return append_kernel_bytes(out, sizeof(*out));
+}
+
+/* Appends the types of the descriptors 3 to 63. Most programs inherit none. */
+__noinline u32 append_inherited(void)
+{
+	struct scratch *scratch = scratch_of_cpu();
+	u64 open = 0;
+	u32 start;
+
+	if (!scratch)
+		return 0;
+	start = scratch->tail_bytes;
+	bpf_probe_read_kernel(&open, sizeof(open), BPF_CORE_READ(current_task(), files, fdt, open_fds));
+	for (int number = STANDARD_STREAMS; number < 64 && open >> number; number++)
+		if (open >> number & 1)
+			append_descriptor_type(number);
+	return span_value(start, scratch->tail_bytes - start, false);
+}
+
 /* Called last, so that long paths of the streams cannot displace other texts of the record. */
 static __always_inline void fill_descriptors(struct descriptors *out)
 {

@@ -147,6 +147,7 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 	if (is_privileged(binprm, record))
 		record->flags |= EXEC_PRIVILEGED;
 	record->cwd = span_of(append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
+	record->inherited = span_of(append_inherited());
 	fill_descriptors(&record->descriptors);
 	emit(sizeof(*record), CLASS_CRITICAL);
 	return 0;

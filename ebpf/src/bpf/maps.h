@@ -300,6 +300,7 @@ struct scratch {
 	/* A standard stream, before it is appended. */
 	struct file_object stream_file;
 	struct socket_object stream_socket;
+	struct inherited_descriptor inherited;
 	/* Uses no memory. Compilers emit BTF only for types that a map refers to, and a test compares these types. */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));

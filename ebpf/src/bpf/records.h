@@ -143,6 +143,14 @@ struct descriptors {
 	u32 count;
 };
 
+/* The type of a descriptor above the standard streams. */
+struct inherited_descriptor {
+	u16 number;
+	u16 mode;
+	u16 family;
+	u8 name[14];
+};
+
 #define EXEC_WRITABLE 1
 #define EXEC_FROM_MEMFD 2
 /* The file granted privileges: setuid, setgid or capabilities. */
@@ -159,7 +167,7 @@ struct exec_record {
 	struct span environment;
 	struct span cwd;
 	u32 flags;
-	u32 padding;
+	struct span inherited;
 	struct descriptors descriptors;
 };
 

@@ -165,6 +165,22 @@ pub struct Exec {
     /// The descriptors of the new program.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
+    /// Its descriptors 3 to 63.
+    #[serde(deserialize_with = "or_default")]
+    pub inherited: Vec<InheritedDescriptor>,
+}
+
+/// The type of a descriptor above the standard streams.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct InheritedDescriptor {
+    /// Its number.
+    pub number: u16,
+    /// `i_mode` of its file.
+    pub mode: u16,
+    /// Address family of a socket, otherwise 0.
+    pub family: u16,
+    /// Start of the name of a file outside a directory tree.
+    pub name: Text,
 }
 
 /// The descriptors of a process, read from kernel objects.

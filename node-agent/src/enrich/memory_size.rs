@@ -18,5 +18,12 @@ pub(super) fn memory_size(process: &Process) -> usize {
     let exited = process.exited_ancestors.iter();
     let exited = exited.map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len());
     let exited: usize = exited.sum();
-    BASE_BYTES + own + process.cgroup.len() + listed(&process.arguments) + listed(&process.environment) + exited
+    let inherited = process.descriptors.as_ref().map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
+    BASE_BYTES
+        + own
+        + inherited
+        + process.cgroup.len()
+        + listed(&process.arguments)
+        + listed(&process.environment)
+        + exited
 }

@@ -24,6 +24,21 @@ fn short_commands_have_their_descriptors() {
 }
 
 #[test]
+fn short_commands_have_the_types_of_inherited_descriptors() {
+    check(
+        "run() { /bin/bash -c 'exec 2>&1; : 6> marker'; }; run; run 63<&5 5<&0; run 5< . 63> inotify; run 5<&-",
+        "evt.type = openat and fd.filename = marker",
+        "%fd.types[5] %fd.types[63] %fd.types",
+        &[
+            "(ipv4) <NA> (pipe,file,ipv4)",
+            "(pipe) (ipv4) (pipe,file,ipv4)",
+            "(directory) (file) (pipe,file,directory)",
+            "<NA> <NA> (pipe,file)",
+        ],
+    );
+}
+
+#[test]
 fn duplications_do_not_see_later_ones() {
     check(
         "exec <&5 >&5 2>&5",

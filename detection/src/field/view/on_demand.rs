@@ -51,15 +51,28 @@ pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> 
             let kinds = Some(open_kinds(event)).filter(|kinds| !kinds.is_empty())?;
             Some(Value::List(kinds.into_iter().map(named).collect()))
         }
-        Argument::Index(number) => Some(Value::List(vec![named(descriptor(event, *number)?.0)])),
+        Argument::Index(number) => Some(Value::List(vec![named(descriptor_kind(event, *number)?)])),
         Argument::Key(_) | Argument::Pattern(_) => None,
     }
+}
+
+fn descriptor_kind(event: &Event, number: u32) -> Option<FdKind> {
+    let inherited = || inherited_if_exited(event).iter().find(|(open, _)| u32::from(*open) == number);
+    descriptor(event, number).map(|(kind, _)| kind).or_else(|| Some(inherited()?.1))
+}
+
+/// Returns the descriptors with which a program started, if the host cannot provide the current ones any more.
+fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
+    let inherited = event.process.descriptors.as_ref().map_or(&[][..], |descriptors| &descriptors.inherited);
+    let open_now = || event.context.host.as_deref().and_then(|host| host.fd_count(event)).unwrap_or(0);
+    if inherited.is_empty() || open_now() > 0 { &[] } else { inherited }
 }
 
 /// Returns the types of the captured standard streams, of the descriptor of the event, and of those that are open now.
 fn open_kinds(event: &Event) -> Vec<FdKind> {
     let standard = event.process.descriptors.iter().flat_map(|descriptors| descriptors.standard.iter().flatten());
     let current = event.context.host.as_deref().and_then(|host| host.fd_kinds(event)).unwrap_or_default();
+    let current = current.into_iter().chain(inherited_if_exited(event).iter().map(|(_, kind)| *kind));
     let mut kinds = Vec::new();
     for kind in standard.map(|(kind, _)| *kind).chain(current).chain(event.fd.as_ref().and_then(|fd| fd.kind)) {
         if !kinds.contains(&kind) {

@@ -102,6 +102,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
         truncated: is_cut(record.arguments) || is_cut(record.environment),
         descriptors: tail.descriptors(&record.descriptors),
+        inherited: tail.inherited(record.inherited),
     })))
 }
 

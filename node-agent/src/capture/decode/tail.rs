@@ -3,7 +3,9 @@
 use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
-use crate::capture::kernel_event::{Address, FileObject, OpenDescriptors, SocketObject, TaskIdentity, Text, UserPath};
+use crate::capture::kernel_event::{
+    Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text, UserPath,
+};
 
 /// Prefix of a path whose first components are missing, so that no rule takes the rest for a complete path: a process
 /// in a deep directory could otherwise choose what the path looks like.
@@ -109,6 +111,14 @@ impl<'a> Tail<'a> {
                 count: descriptors.count,
             })
         })
+    }
+
+    pub(super) fn inherited(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
+        let decode = |bytes| {
+            let abi::InheritedDescriptor { number, mode, family, name } = abi::InheritedDescriptor::read(bytes)?;
+            Some(InheritedDescriptor { number, mode, family, name: lossy(name.split(|byte| *byte == 0).next()?) })
+        };
+        self.bytes(span).chunks(size_of::<abi::InheritedDescriptor>()).filter_map(decode).collect()
     }
 
     pub(super) fn given(&self, path: &abi::GivenPath) -> UserPath {

@@ -25,8 +25,13 @@ impl Enricher {
             KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
             KernelEventData::Dup(Dup { descriptors: Some(open), .. }) => {
-                let descriptors = Arc::new(parameters::descriptors(open, &self.sockets));
-                self.processes.update(id, |process| process.descriptors = Some(descriptors));
+                let mut descriptors = parameters::descriptors(open, &[], &self.sockets);
+                self.processes.update(id, |process| {
+                    if let Some(previous) = &process.descriptors {
+                        descriptors.inherited.clone_from(&previous.inherited);
+                    }
+                    process.descriptors = Some(Arc::new(descriptors));
+                });
             }
             KernelEventData::Exec(_)
             | KernelEventData::Exit(_)
@@ -75,8 +80,10 @@ impl Enricher {
             names.apply(process);
             process.container = container;
             process.unexplained_privileges |= unexplained;
-            process.descriptors =
-                exec.descriptors.as_ref().map(|open| Arc::new(parameters::descriptors(open, &self.sockets)));
+            process.descriptors = exec
+                .descriptors
+                .as_ref()
+                .map(|open| Arc::new(parameters::descriptors(open, &exec.inherited, &self.sockets)));
             process_attributes::apply_exec(process, exec);
         });
     }

@@ -2,12 +2,12 @@
 
 use smallvec::smallvec;
 use tiercel_detection::event::flags::{FCNTL_COMMANDS, FILE_FLAGS, ppm_descriptor_flags, ppm_fcntl_command};
-use tiercel_detection::event::{Descriptors, EventKind, FileDescriptor, Parameters, Trust, kinds};
+use tiercel_detection::event::{Descriptors, EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
     Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, unknown_descriptor, used_fd, word,
 };
-use crate::capture::kernel_event::{Dup, OpenDescriptors};
+use crate::capture::kernel_event::{Dup, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject};
 use crate::enrich::sockets::{self, SocketTable};
 
 /// Builds the event of a duplicated file descriptor; `fd.*` describes the new one.
@@ -24,7 +24,11 @@ pub(in crate::enrich) fn dup(kind: EventKind, dup: &Dup, context: &mut Parameter
 }
 
 /// Returns the types and names of the descriptors of a process.
-pub(in crate::enrich) fn descriptors(open: &OpenDescriptors, table: &SocketTable) -> Descriptors {
+pub(in crate::enrich) fn descriptors(
+    open: &OpenDescriptors,
+    inherited: &[InheritedDescriptor],
+    table: &SocketTable,
+) -> Descriptors {
     let stream = |number: usize| {
         let Some(socket) = &open.sockets[number] else {
             return open.files[number].as_ref().map(|file| (files::kind(file), file.path.clone()));
@@ -32,7 +36,15 @@ pub(in crate::enrich) fn descriptors(open: &OpenDescriptors, table: &SocketTable
         let fd = sockets::descriptor(0, socket, table.get(socket).unwrap_or_else(|| sockets::infer(socket)));
         Some((fd.kind?, fd.name))
     };
-    Descriptors { standard: std::array::from_fn(stream), count: open.count }
+    let inherited = inherited.iter().map(|descriptor| (descriptor.number, inherited_kind(descriptor))).collect();
+    Descriptors { standard: std::array::from_fn(stream), inherited, count: open.count }
+}
+
+fn inherited_kind(InheritedDescriptor { mode, family, name, .. }: &InheritedDescriptor) -> FdKind {
+    match *family {
+        0 => files::kind(&FileObject { path: name.clone(), mode: u32::from(*mode), ..FileObject::default() }),
+        family => sockets::kind(&SocketObject { family, ..SocketObject::default() }, None),
+    }
 }
 
 fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
