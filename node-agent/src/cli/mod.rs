@@ -130,6 +130,10 @@ pub(crate) fn main() -> ExitCode {
         eprintln!("error: {error:#}");
         return ExitCode::from(2);
     }
+    // Several commands read TLS keys: no core dump, and no access to the memory without CAP_SYS_PTRACE.
+    if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+        eprintln!("warning: failed to disable core dumps: {error}");
+    }
     let result = match cli.command {
         Command::Run(arguments) => run::run(&arguments),
         Command::Check(arguments) => check::check(&arguments),

@@ -49,8 +49,6 @@ pub fn restrict(config: &Config) -> anyhow::Result<()> {
     let own = held.permitted & kept;
     let sets = CapabilitySets { effective: own, permitted: own, inheritable: CapabilitySet::empty() };
     set_capabilities(None, sets).context("failed to drop capabilities")?;
-    // The memory contains the TLS key: no core dump, and no access without CAP_SYS_PTRACE.
-    nix::sys::prctl::set_dumpable(false).context("failed to disable core dumps")?;
     tracing::info!(capabilities = names(own), "dropped privileges");
     Ok(())
 }
