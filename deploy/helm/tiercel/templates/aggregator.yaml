@@ -59,7 +59,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.aggregator.replicas }}
-  # The number of a pod is the ID of its member.
+  # The number of a pod is the ID of its member, unless that has replaced another one.
   ordinals: {start: 1}
   # The members form a cluster as soon as all are running. Updates restart one after the other.
   podManagementPolicy: Parallel
@@ -120,6 +120,17 @@ spec:
         - name: aggregator
           {{- include "tiercel.image" (list "aggregator" .) | nindent 10 }}
           command:
+            - sh
+            - -ec
+            # A pod whose volume was lost joins with a token and gets a new ID. The file `joined` outlives the token.
+            - |
+              token=/etc/tiercel/join/$TIERCEL_AGGREGATOR__NODE__NAME joined=/var/lib/tiercel/aggregator/joined
+              if [ -e $token ] || [ -e $joined ]; then
+                : >$joined
+                unset TIERCEL_AGGREGATOR__NODE__ID
+                export TIERCEL_AGGREGATOR__CLUSTER__JOIN__TOKEN_FILE=$token
+              fi
+              exec "$0" "$@"
             - tiercel-aggregator
             - run
             - --config={{ ternary "/run/tiercel" "/etc/tiercel/config" (not (empty $falcosidekick)) }}/aggregator.yaml
@@ -153,6 +164,7 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
             - {name: certs, mountPath: /etc/tiercel/certs, readOnly: true}
+            - {name: join, mountPath: /etc/tiercel/join, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
             {{- if $user }}
             - {name: admin, mountPath: /etc/tiercel/admin, readOnly: true}
@@ -167,6 +179,7 @@ spec:
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         - {name: certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
+        - {name: join, secret: {secretName: {{ $name }}-join, optional: true, defaultMode: 0440}}
         {{- if $user }}
         - {name: admin, secret: {secretName: {{ $name }}-admin, defaultMode: 0440}}
         {{- end }}
