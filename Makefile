@@ -17,7 +17,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lifecycle test test-packages test-kernels test-cluster test-benign chaos sim mutants bench bench-load bench-sensor bench-cluster bench-web fuzz check check-dependencies fix
+.PHONY: help setup build docs packages demo demo-stop lifecycle test test-packages test-kernels test-pod test-cluster test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-dependencies fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -61,9 +61,14 @@ test-packages: ## test the results of `make packages` in a container with system
 	@dev/packages/test.sh
 	@dev/packages/test-images.sh
 
-test-kernels: ## run the kernel tests and the agent on Debian's kernel in qemu
+test-kernels: ## run the tests of the agent and the attacks on Debian's kernel in qemu (as root)
 	@dev/setup.sh kernels
 	@dev/kernels/test.sh
+
+test-pod: ## run the attacks against an agent in a container with the mounts of Falco's DaemonSet (as root)
+	@dev/setup.sh test
+	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs
+	@dev/kubernetes/test-agent.sh falco-pod-agent.sh
 
 test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONFIG names, or in a new one on this machine (as root)
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
@@ -99,6 +104,11 @@ bench-load: ## count received and dropped events under heavy load and Falco's ru
 	@dev/setup.sh build
 	$(CARGO) build --release --locked -p tiercel-agent
 	TIERCEL_LOAD_FULL=1 $(CARGO) test --release --locked -p tiercel-loadtest --test counted_load -- --nocapture
+
+bench-flood: ## measure the delay from a critical event to its notification during a flood of other alerts
+	@dev/setup.sh build
+	$(CARGO) build --release --locked $(PROGRAMS)
+	$(CARGO) test --release --locked -p tiercel-loadtest --test flood -- --nocapture
 
 bench-sensor: ## measure overhead, memory and start-up time of the agent
 	@dev/setup.sh build

@@ -56,9 +56,9 @@ need_packages() {
     need systemd-nspawn systemd-container
   fi
   if [ "$purpose" = kernels ]; then
-    need qemu-system-x86_64 qemu-system-x86
-    need cpio cpio
-    need busybox busybox-static
+    need mmdebstrap mmdebstrap
+    need depmod kmod
+    need mke2fs e2fsprogs
   fi
   if [ "$purpose" = bench ]; then
     need prometheus-alertmanager prometheus-alertmanager
@@ -98,6 +98,7 @@ need_packages() {
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     need unshare util-linux
     need find findutils
+    need pgrep procps
     need nats-server nats-server
     need mosquitto mosquitto
     need rabbitmq-server rabbitmq-server
@@ -232,6 +233,24 @@ need_conda_packages() { # need_conda_packages NAME PACKAGE...
   micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "${@:2}" >/dev/null
 }
 
+# Unpacks qemu to .tools/qemu, because its package conflicts with other versions of qemu-utils.
+need_qemu() {
+  local tools
+  tools=$(realpath -m "$(dirname "$0")/../.tools/qemu")
+  ! PATH=$PATH:$tools command -v qemu-system-x86_64 >/dev/null || return 0
+  say "installing: qemu"
+  rm -rf "$tools"
+  mkdir -p "$tools"
+  mmdebstrap --quiet --variant=extract --include=qemu-system-x86 "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$tools/root"
+  install -m 755 /dev/stdin "$tools/qemu-system-x86_64" <<'END'
+#!/bin/sh
+root=$(dirname "$0")/root libraries=lib/x86_64-linux-gnu
+QEMU_MODULE_DIR=$root/usr/$libraries/qemu exec "$(find "$root" -type f -name ld-linux-x86-64.so.2)" \
+  --library-path "$root/$libraries:$root/usr/$libraries" \
+  "$root/usr/bin/qemu-system-x86_64" -L "$root/usr/share/qemu" -L "$root/usr/share/seabios" "$@"
+END
+}
+
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
@@ -248,7 +267,8 @@ need_packages
 install_packages
 install_rust
 case $purpose in
-  build | kernels | packages) ;;
+  build | packages) ;;
+  kernels) need_qemu ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
   test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
   cluster)

@@ -1,27 +1,31 @@
 #!/usr/bin/env bash
-# Runs the kernel tests and the agent on other kernels.
+# Runs the tests of the agent and the attacks on other kernels (as root).
 #
 #   dev/kernels/test.sh [DEBIAN-PACKAGE...]      default: the dependency of linux-image-amd64
 #
-# TIERCEL_KERNEL_TESTS="files:: hooks::" runs only tests with these names. Each kernel is downloaded with apt-get and
-# booted in qemu without hardware virtualisation, with an initial RAM disk that contains busybox and our programs. All
-# tests of node-agent/tests/kernel must pass, and the agent must report a test event and the signal that stops it. The
-# virtual machine has no disk and no network. Files are written only to target/kernels.
+# TIERCEL_KERNEL_TESTS="files:: other_paths" runs only tests whose names contain one of these words. TIERCEL_BIN_DIR contains
+# the agent; a release build saves time. Each kernel is downloaded with apt-get and booted in qemu without hardware
+# virtualisation and without network, from a disk with Debian and our programs. All tests must pass, and the agent must report
+# a test event and the signal that stops it. Files are written only to target/kernels.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 readonly work=$PWD/target/kernels
-readonly memory_mib=1536
-# Time limit of a virtual machine; the tests take a few minutes on an idle machine.
+readonly memory_mib=3072
+# Programs that the tests execute.
+readonly guest_packages=busybox-static,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
+PATH=$PATH:$PWD/.tools/qemu
+# Time limit of a virtual machine.
 readonly timeout_seconds=$((3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
 
 say() { printf 'kernels: %s\n' "$*"; }
 fail() { printf 'kernels: %s\n' "$*" >&2; exit 1; }
 
-# Builds the kernel tests and prints the path of the executable.
-kernel_tests() {
-  cargo test --locked -q -p tiercel-agent --test kernel --no-run --message-format=json |
-    jq -r 'select(.executable != null and .target.name == "kernel") | .executable'
+# Builds the tests and prints the paths of their executables.
+test_programs() {
+  cargo test --locked -q --no-run --message-format=json -p tiercel-agent --test kernel --test daemon \
+    -p tiercel-loadtest --test aliases --test default_rules --test known_attacks --test self_protection |
+    jq -r 'select(.executable != null and .target.kind == ["test"]) | .executable'
 }
 
 # Downloads and unpacks a kernel package; prints the directory.
@@ -34,45 +38,61 @@ fetch() { # fetch PACKAGE
   echo "$directory"
 }
 
-# Copies an executable with its libraries.
-install_binary() { # install_binary ROOT FILE TARGET
-  local library
-  install -D "$2" "$1$3"
-  strip "$1$3"
-  { ldd "$2" 2>/dev/null || true; } | grep -o '/[^ ]*' | while read -r library; do install -D "$library" "$1$library"; done
-}
-
-# Copies kernel modules needed by the tests.
-install_modules() { # install_modules ROOT KERNEL-DIRECTORY
-  local name
-  mkdir -p "$1/modules"
-  for name in overlay; do find "$2/lib" -name "$name.ko*" -exec cp {} "$1/modules/" \;; done
-}
-
-make_root() { # make_root ROOT KERNEL-DIRECTORY KERNEL-TESTS
-  rm -rf "$1"
-  mkdir -p "$1"/{proc,sys,dev,tmp,run,root,var/lib/tiercel,etc/tiercel/rules.d}
-  install -D "$(command -v busybox)" "$1/bin/busybox"
-  # Programs executed by the tests.
-  install_binary "$1" /usr/bin/true /usr/bin/true
-  install_binary "$1" /bin/bash /bin/bash
-  # Not the shell of busybox, which runs its tools with the process name `exe`.
-  install_binary "$1" /bin/sh /bin/sh
-  install_binary "$1" target/debug/tiercel-agent /bin/tiercel-agent
-  install_binary "$1" "$3" /bin/kernel-tests
-  install_modules "$1" "$2"
-  install -m 755 dev/kernels/guest-init "$1/init"
+# Copies programs and rules to the paths that they have on this machine, where the tests look for them.
+install_tests() { # install_tests ROOT
+  local file official
+  test_programs >"$1/test-programs"
   echo "${TIERCEL_KERNEL_TESTS:-}" >"$1/tests"
-  cp dev/kernels/agent.yaml "$1/etc/tiercel/agent.yaml"
-  cp detection/rules/*.yaml "$1/etc/tiercel/rules.d/"
-  echo 'root:x:0:0:root:/root:/bin/sh' >"$1/etc/passwd"
-  echo 'root:*:19000:0:99999:7:::' >"$1/etc/shadow"
-  echo guest >"$1/etc/hostname"
-  printf 'tcp 6 TCP\nudp 17 UDP\n' >"$1/etc/protocols"
+  while read -r file; do install -Ds "$file" "$1$file"; done <"$1/test-programs"
+  install -Ds -t "$1$PWD/target/debug" "${TIERCEL_BIN_DIR:-target/debug}"/tiercel-{agent,certs}
+  ln -s "$PWD/target/debug/tiercel-agent" "$1/usr/bin/"
+  mkdir -p "$1$PWD/node-agent" "$1"/{compat,var/lib/tiercel,etc/tiercel}
+  cp -r --parents detection/rules dev/demo/demo.tcap "$1$PWD"
+  cp -r detection/rules "$1/etc/tiercel/rules.d"
+  cp dev/kernels/agent.yaml "$1/etc/tiercel/"
+  official=${TIERCEL_COMPAT_DIR:-../shared/data}/rules
+  [ ! -d "$official" ] || cp -r "$official" "$1/compat/"
+}
+
+make_disk() {
+  local base=$work/debian root=$work/root
+  if [ ! -e "$base" ]; then
+    rm -rf "$base.new"
+    mmdebstrap --quiet --variant=minbase --include="$guest_packages" "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$base.new"
+    mv "$base.new" "$base"
+  fi
+  rm -rf "$root" "$work/disk"
+  cp -a "$base" "$root"
+  install_tests "$root"
+  install -m 755 dev/kernels/guest-init "$root/init"
+  mke2fs -q -t ext4 -d "$root" "$work/disk" 4G
+  rm -r "$root"
+}
+
+# Creates an initial RAM disk that loads the modules for the disk and for the tests.
+make_initrd() { # make_initrd KERNEL-DIRECTORY
+  local root=$1/root release module
+  release=$(ls "$1/lib/modules")
+  rm -rf "$root"
+  mkdir -p "$root"/{dev,disk}
+  cp "$work/debian/bin/busybox" "$root/"
+  [ -e "$1/lib/modules/$release/modules.dep" ] || depmod --basedir "$1" "$release"
+  modprobe --dirname "$1" --set-version "$release" --show-depends --all virtio_pci virtio_blk crc32c_generic ext4 overlay |
+    awk '$1 == "insmod" && !seen[$2]++ {print $2}' |
+    while read -r module; do cp "$module" "$root/" && echo "${module##*/}"; done >"$root/modules"
+  install -m 755 /dev/stdin "$root/init" <<'END'
+#!/busybox sh
+while read -r module; do /busybox insmod "$module"; done </modules
+/busybox mount -t devtmpfs devtmpfs /dev
+/busybox mount -t ext4 /dev/vda /disk
+exec /busybox switch_root /disk /init
+END
+  (cd "$root" && find . | ./busybox cpio -o -H newc >"$1/initrd")
 }
 
 boot() { # boot KERNEL-DIRECTORY INITRD LOG
   timeout "$timeout_seconds" qemu-system-x86_64 -accel tcg -smp 2 -m "$memory_mib" -nographic -no-reboot -nic none \
+    -drive "file=$work/disk,format=raw,if=virtio,snapshot=on" \
     -kernel "$(echo "$1"/boot/vmlinuz-*)" -initrd "$2" -append "console=ttyS0 panic=-1 quiet" </dev/null >"$3" 2>&1 ||
     say "virtual machine did not power off within $timeout_seconds s"
 }
@@ -87,7 +107,8 @@ show() { # show LOG
 summarize() { # summarize PACKAGE LOG
   local release tests agent=failed alert=missing signal=missing
   release=$(tr -d '\r' <"$2" | sed -n 's/^.*guest: kernel //p')
-  tests=$(tr -d '\r' <"$2" | sed -n 's/^test result: \([a-zA-Z]*\)\. \([0-9]* passed; [0-9]* failed\).*/\1: \2/p')
+  tests=$(awk '/^test result:/ { passed += $4; failed += $6 }
+    /^guest: tests exited/ { printf "%s: %d passed; %d failed", $5 + 0 || !passed ? "FAILED" : "ok", passed, failed }' "$2")
   grep -a -q 'guest: agent exited with 0' "$2" && agent=ok
   grep -a -q '^alert: .*/etc/shadow' "$2" && alert=seen
   # The agent is stopped with a signal, which it must report.
@@ -96,14 +117,13 @@ summarize() { # summarize PACKAGE LOG
   [[ $tests == ok:* && $agent == ok && $alert == seen && $signal == seen ]]
 }
 
-run() { # run PACKAGE KERNEL-TESTS
+run() { # run PACKAGE
   local directory
   say "$1: fetch"
   directory=$(fetch "$1")
-  make_root "$directory/root" "$directory" "$2"
-  (cd "$directory/root" && find . | cpio -o -H newc --quiet | gzip -1 >"$directory/initrd.gz")
+  make_initrd "$directory"
   say "$1: boot"
-  boot "$directory" "$directory/initrd.gz" "$directory/console.log"
+  boot "$directory" "$directory/initrd" "$directory/console.log"
   show "$directory/console.log"
 }
 
@@ -112,9 +132,10 @@ if [ ${#packages[@]} -eq 0 ]; then
   mapfile -t packages < <(apt-cache depends linux-image-amd64 | awk '/Depends: linux-image/ {print $2}')
 fi
 [ ${#packages[@]} -gt 0 ] || fail "no kernel package found: pass package names, or run on Debian with linux-image-amd64"
-cargo build --locked -q -p tiercel-agent
-tests=$(kernel_tests)
-for package in "${packages[@]}"; do run "$package" "$tests"; done
+cargo build --locked -q -p tiercel-agent -p tiercel-certs
+mkdir -p "$work"
+make_disk
+for package in "${packages[@]}"; do run "$package"; done
 
 failed=0
 printf '\n%-34s %-28s %-8s %-8s %s\n' kernel tests agent alert signal

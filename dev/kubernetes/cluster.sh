@@ -160,7 +160,7 @@ make_storage() {
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer,
   metadata: {name: directory, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}
 EOF
-  for number in {1..6}; do
+  for number in {1..8}; do
     mkdir -p "$here/volumes/$number"
     kubectl create -f - >/dev/null <<EOF
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: directory-$number}, spec: {storageClassName: directory, capacity: {storage: 10Gi},

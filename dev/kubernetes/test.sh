@@ -60,6 +60,21 @@ test_changes() {
   follow upgrading
 }
 
+has_exited_with() { kubectl -n "$namespace" get pod "$1" -o 'jsonpath={..lastState.terminated.exitCode}' | grep -x "$2"; }
+
+test_lost_volume() {
+  step 'replace the member that has bootstrapped the cluster, and restart it without its token'
+  kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
+  kubectl -n "$namespace" delete pod tiercel-aggregator-1
+  expect has_exited_with tiercel-aggregator-1 3
+  follow kubernetes 'healthy remove'
+  kubectl -n "$namespace" delete pod tiercel-aggregator-1
+  expect ctl cluster wait
+  expect ctl cluster transfer-leadership tiercel-aggregator-1
+  alert third
+  ctl cluster status
+}
+
 test_privileges() {
   step 'detect attacks with the capabilities and the seccomp filter of the pod'
   local id bundle
@@ -67,9 +82,13 @@ test_privileges() {
   bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
   jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
   jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
-  AGENT_CONTAINER=$PWD/container.json TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh \
-    cargo nextest run --manifest-path "$root/Cargo.toml" --locked -p tiercel-loadtest --no-fail-fast --success-output never \
-    --test aliases --test default_rules --test known_attacks --retries 0 -E 'test(/are_reported|every_attack/)'
+  kubectl -n "$namespace" exec daemonset/tiercel-agent -- sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
+    grep -x 'tiercel_agent_seccomp_active 1'
+  export AGENT_CONTAINER=$PWD/container.json
+  "$root/dev/kubernetes/test-agent.sh" confined-agent.sh
+  # One test needs mounts of its own as those of the host.
+  TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run --manifest-path "$root/Cargo.toml" --locked \
+    --no-fail-fast --retries 0 -p tiercel-agent --test daemon -E 'not test(users_of_the_name_service)'
 }
 
 # request SERVICE PORT PATH [OPTION...]: from the node to the first pod of a service of the release falco
@@ -110,6 +129,7 @@ in_existing_cluster() {
   kubectl create namespace "$namespace"
   trap 'uninstall; rm -rf "$scratch"' EXIT
   test_installation
+  test_lost_volume
   test_changes
 }
 
@@ -124,6 +144,7 @@ in_new_cluster() {
   (cd "$root/target/packages" && follow air-gapped)
   kubectl create namespace "$namespace"
   test_installation
+  test_lost_volume
   test_changes
   test_privileges
   uninstall

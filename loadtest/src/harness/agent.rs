@@ -18,6 +18,9 @@ use super::wait::wait_for;
 /// Time limit until the BPF programs are attached.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 
+/// Variable with a script that starts the agent in a container, see `dev/kubernetes/test-agent.sh`.
+const CONTAINER_SCRIPT: &str = "TIERCEL_TEST_AGENT";
+
 /// Configuration of an agent.
 #[derive(Debug)]
 pub struct AgentSetup {
@@ -140,6 +143,9 @@ impl Agent {
         let log_tail = || self.daemon.log_tail();
         ready.with_context(log_tail)?;
         anyhow::ensure!(!has_exited, "agent exited at start{}", log_tail());
+        if std::env::var_os(CONTAINER_SCRIPT).is_some() {
+            self.daemon.follow_into_container()?;
+        }
         Ok(())
     }
 }
@@ -147,9 +153,7 @@ impl Agent {
 fn launch(directory: &Path) -> anyhow::Result<Daemon> {
     let config = directory.join("agent.yaml");
     let config = config.to_str().context("path of the scratch directory is not UTF-8")?;
-    // `make test-cluster` sets a script that starts the agent with the restrictions of its pod.
-    let program =
-        std::env::var_os("TIERCEL_TEST_AGENT").map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
+    let program = std::env::var_os(CONTAINER_SCRIPT).map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
     Daemon::start("agent", &program, &["run", "--config", config], directory)
 }
 

@@ -9,7 +9,7 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::wait::wait_for;
+use super::wait::{run_bounded, wait_for};
 
 /// Time limit between SIGTERM and SIGKILL.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
@@ -25,6 +25,8 @@ const LOG_LINES_SHOWN: usize = 30;
 pub struct Daemon {
     name: String,
     child: Option<Child>,
+    /// The program, if `child` is only the runtime of its container.
+    contained: Option<u32>,
     log: PathBuf,
     output: PathBuf,
 }
@@ -66,12 +68,20 @@ impl Daemon {
             .stderr(append(&log)?)
             .spawn()
             .with_context(|| format!("failed to start {}", program.display()))?;
-        Ok(Self { name: name.to_owned(), child: Some(child), log, output })
+        Ok(Self { name: name.to_owned(), child: Some(child), contained: None, log, output })
+    }
+
+    /// Sends signals to the only child of the process from now on, because the process is a container runtime.
+    pub(super) fn follow_into_container(&mut self) -> anyhow::Result<()> {
+        let children = run_bounded(Command::new("pgrep").arg(format!("--parent={}", self.pid())), STOP_LIMIT)?;
+        let pid = String::from_utf8_lossy(&children.stdout).trim().parse();
+        self.contained = Some(pid.with_context(|| format!("failed to find {} in its container", self.name))?);
+        Ok(())
     }
 
     /// Returns the process ID; 0 after the process was killed or terminated.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().map_or(0, Child::id)
+        self.child.as_ref().map_or(0, |child| self.contained.unwrap_or_else(|| child.id()))
     }
 
     /// Returns whether the process is running.
@@ -84,8 +94,10 @@ impl Daemon {
     /// # Errors
     /// Fails if the signal cannot be sent.
     pub fn kill(&mut self) -> anyhow::Result<()> {
+        if self.is_running() {
+            self.signal(Signal::SIGKILL)?;
+        }
         if let Some(mut child) = self.child.take() {
-            child.kill().with_context(|| format!("failed to kill {}", self.name))?;
             child.wait().with_context(|| format!("failed to wait for {}", self.name))?;
         }
         Ok(())
@@ -115,8 +127,8 @@ impl Daemon {
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let child = self.child.as_ref().with_context(|| format!("{} is not running", self.name))?;
-        let pid = Pid::from_raw(i32::try_from(child.id()).context("failed to convert a process ID")?);
+        anyhow::ensure!(self.child.is_some(), "{} is not running", self.name);
+        let pid = Pid::from_raw(i32::try_from(self.pid()).context("failed to convert a process ID")?);
         kill(pid, signal).with_context(|| format!("failed to signal {}", self.name))
     }
 
@@ -126,16 +138,10 @@ impl Daemon {
     /// Fails if the process does not exit within ten seconds; it is killed then.
     pub fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
-        let mut child = self.child.take().with_context(|| format!("{} is not running", self.name))?;
+        let child = self.child.as_mut().with_context(|| format!("{} is not running", self.name))?;
         let exited = wait_for(&format!("{} to exit", self.name), DRAIN_LIMIT, || child.try_wait().transpose());
-        match exited {
-            Ok(status) => status.context("failed to wait"),
-            Err(error) => {
-                child.kill().context("failed to kill")?;
-                child.wait().context("failed to wait")?;
-                Err(error)
-            }
-        }
+        self.kill()?;
+        exited?.context("failed to wait")
     }
 
     /// Returns the content of standard error.

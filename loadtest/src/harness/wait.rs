@@ -9,11 +9,13 @@ use anyhow::Context;
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls a condition until it returns a value.
+/// Polls a condition until it returns a value. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for emulated machines.
 ///
 /// # Errors
 /// Fails after `limit`; the message names the condition.
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    let slowdown = std::env::var("TIERCEL_TEST_SLOWDOWN").ok().and_then(|factor| factor.parse().ok());
+    let limit = limit * slowdown.unwrap_or(1_u32);
     let deadline = Instant::now() + limit;
     loop {
         if let Some(value) = condition() {

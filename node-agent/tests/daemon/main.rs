@@ -15,6 +15,7 @@ mod rules;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
@@ -34,8 +35,10 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
-/// Longest wait for a condition, also on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Returns the longest wait for a condition, also on a loaded machine. Emulated machines set a factor.
+fn timeout() -> Duration {
+    Duration::from_secs(30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()))
+}
 
 /// Where an agent runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +46,8 @@ enum Place {
     Host,
     /// In a container with the mounts of Falco's DaemonSet.
     Pod,
+    /// In a container of our Helm chart, which the script in `TIERCEL_TEST_AGENT` starts.
+    Chart,
 }
 
 /// An agent that is killed when this is dropped.
@@ -56,7 +61,7 @@ struct Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         if self.process.try_wait().is_ok_and(|status| status.is_none()) {
-            self.process.kill().unwrap();
+            self.signal(nix::sys::signal::Signal::SIGKILL);
             self.process.wait().unwrap();
         }
     }
@@ -70,7 +75,7 @@ impl Agent {
 
     /// Starts an agent with additional configuration, in a directory that may contain files.
     fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
-        let agent = Self::launch(Place::Host, folder, process_tree, more, "");
+        let agent = Self::launch(places()[0], folder, process_tree, more, "");
         agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
         agent
     }
@@ -94,6 +99,7 @@ impl Agent {
         let (namespaces, container) = match place {
             Place::Host => ("--mount", ""),
             Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
+            Place::Chart => ("--mount", r#"shift; set -- "$TIERCEL_TEST_AGENT" "$@""#),
         };
         let process = Command::new("unshare")
             .args(namespaces.split(' '))
@@ -143,7 +149,7 @@ impl Agent {
 
     #[track_caller]
     fn wait(&self, what: &str, condition: impl Fn() -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + timeout();
         while !condition() {
             let log = || fs::read_to_string(self.path("agent.log")).unwrap_or_default();
             assert!(Instant::now() < deadline, "timeout: {what}; log of the agent:\n{}", log());
@@ -168,7 +174,8 @@ impl Agent {
             return started;
         }
         let mut processes = procfs::process::all_processes().unwrap().filter_map(|process| process.ok()?.stat().ok());
-        nix::unistd::Pid::from_raw(processes.find(|process| process.ppid == started.as_raw()).unwrap().pid)
+        let child = processes.find(|process| process.ppid == started.as_raw());
+        child.map_or(started, |child| nix::unistd::Pid::from_raw(child.pid))
     }
 
     fn signal(&self, signal: nix::sys::signal::Signal) {
@@ -241,7 +248,11 @@ fn issue_identity(folder: &Path) -> String {
 
 /// Returns the places that a test runs in; none if it is skipped.
 fn places() -> Vec<Place> {
-    if can_capture() { vec![Place::Host, Place::Pod] } else { Vec::new() }
+    match std::env::var_os("TIERCEL_TEST_AGENT") {
+        _ if !can_capture() => Vec::new(),
+        Some(_) => vec![Place::Chart],
+        None => vec![Place::Host, Place::Pod],
+    }
 }
 
 /// Returns whether BPF programs can be loaded. Otherwise prints that the test is skipped.
@@ -285,6 +296,22 @@ fn alert_contains_the_process_and_its_ancestors() {
 
     let (status, _folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
+}
+
+#[test]
+fn agent_is_not_dumpable() {
+    if !can_capture() {
+        return;
+    }
+    let shell = Shell::start();
+    let other_group = r#"
+        in_group='setpriv --regid 1 --clear-groups'
+        $in_group stat -c %g /proc/self/mem >dumpable
+        set -- $in_group "$@" "#;
+    let agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", other_group);
+    // The files of a process have its group only while it is dumpable.
+    assert_eq!(agent.read("dumpable"), "1\n");
+    assert_eq!(fs::metadata(format!("/proc/{}/mem", agent.pid())).unwrap().gid(), 0);
 }
 
 #[test]
@@ -395,7 +422,7 @@ fn replay_always_produces_the_same_alerts() {
     let tree = shell.process.id().to_string();
     let mut recorder = agent_command(&["record", "--scope-process-tree", &tree]).arg(&recording).spawn().unwrap();
     // The file is created after the hooks were attached.
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + timeout();
     while fs::metadata(&recording).is_err() {
         assert!(Instant::now() < deadline, "the recorder starts in time");
         std::thread::sleep(Duration::from_millis(20));

@@ -26,7 +26,7 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
         agent.port = address.port();
         fs::create_dir(agent.path("log")).unwrap();
         let syslog = UnixDatagram::bind(agent.path("log/socket")).unwrap();
-        syslog.set_read_timeout(Some(TIMEOUT)).unwrap();
+        syslog.set_read_timeout(Some(timeout())).unwrap();
         let mut datagram = [0; 4096];
         while !String::from_utf8_lossy(&datagram).contains(&escaped) {
             syslog.recv(&mut datagram).unwrap();

@@ -3,7 +3,7 @@
 mkdir -p pod
 mount -t tmpfs tmpfs pod
 share() { mkdir -p "pod$2"; mount --rbind "$1" "pod$2"; }
-for directory in /usr /bin /lib /lib64 /sys /dev "$(dirname "$1")"; do share "$directory" "$directory"; done
+for directory in /usr /bin /lib /lib64 /sys /dev "$(dirname "$1")" ${TEST_FILES:-}; do share "$directory" "$directory"; done
 for directory in /proc /etc ${MORE_MOUNTS:-}; do share "$directory" "/host$directory"; done
 mkdir -p "pod$PWD" pod/etc pod/proc pod/old
 mount --bind . "pod$PWD"
