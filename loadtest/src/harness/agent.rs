@@ -18,6 +18,9 @@ use super::wait::wait_for;
 /// Time limit until the BPF programs are attached.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 
+/// Variable with a script that starts the agent in a container, see `dev/kubernetes/test-agent.sh`.
+const CONTAINER_SCRIPT: &str = "TIERCEL_TEST_AGENT";
+
 /// Configuration of an agent.
 #[derive(Debug)]
 pub struct AgentSetup {
@@ -52,9 +55,8 @@ impl Agent {
     /// # Errors
     /// Fails if the agent is not ready in time; the message contains its log.
     pub fn start_with(directory: &Path, setup: &AgentSetup, change: impl FnOnce(&mut Value)) -> anyhow::Result<Self> {
-        // `make test-cluster` sets a script that starts the agent with the restrictions of its pod.
         let program =
-            std::env::var_os("TIERCEL_TEST_AGENT").map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
+            std::env::var_os(CONTAINER_SCRIPT).map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
         Self::start_program(&program, directory, setup, change)
     }
 
@@ -162,6 +164,9 @@ impl Agent {
         let log_tail = || self.daemon.log_tail();
         ready.with_context(log_tail)?;
         anyhow::ensure!(!has_exited, "agent exited at start{}", log_tail());
+        if std::env::var_os(CONTAINER_SCRIPT).is_some() {
+            self.daemon.follow_into_container()?;
+        }
         Ok(())
     }
 }
