@@ -1,6 +1,6 @@
 //! The files of the history, ClickHouse and the rule engine find the same alerts.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::thread::sleep;
@@ -158,7 +158,7 @@ impl Server {
             println!("SKIPPED: chdb is not installed; `dev/setup.sh test` installs it");
             return None;
         };
-        let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let port = tiercel_ports::free_address().unwrap().port();
         let script = root.join("src/clickhouse/server.py");
         let mut process = Command::new(python).arg(script).arg(port.to_string()).spawn().unwrap();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
