@@ -78,7 +78,7 @@ __noinline u32 append_inherited(void)
 	if (!scratch)
 		return 0;
 	start = scratch->tail_bytes;
-	bpf_probe_read_kernel(&open, sizeof(open), BPF_CORE_READ(current_task(), files, fdt, open_fds));
+	read_kernel(&open, sizeof(open), BPF_CORE_READ(current_task(), files, fdt, open_fds));
 	for (int number = STANDARD_STREAMS; number < 64 && open >> number; number++)
 		if (open >> number & 1)
 			append_descriptor_type(number);

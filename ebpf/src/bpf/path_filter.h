@@ -42,7 +42,7 @@ struct {
 /* Looks up the trigram in the lower three bytes of a word. */
 static __always_inline u64 alternatives_of_trigram(const struct path_trigrams *table, u32 word)
 {
-	return table->alternatives[word * (2654435761U << 8) >> TRIGRAM_HASH_SHIFT];
+	return table->alternatives[word * 0xc2b2af00U >> TRIGRAM_HASH_SHIFT];
 }
 
 /* Returns the alternatives that the paths in the tail can match, or all if this is unknown. */

@@ -63,31 +63,40 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 	fill_actor(header);
 }
 
-/* A wake-up costs the process several microseconds. 16 are allowed at once, and then 250 in a second. */
+/* A wake-up costs the process several microseconds. Each ring may cause 16 at once, and 250 in a second. */
 #define WAKE_INTERVAL_NS 4000000ULL
 #define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
 
-u64 wake_used_until_ns = 0;
+u64 wake_used_until_ns[CLASS_COUNT] = {};
+
+/* A ring above this rate causes none until it pauses: the reader polls it at its shortest interval anyway. */
+static __always_inline bool may_wake(u32 class)
+{
+	if (!exceeds_rate(&wake_used_until_ns[class], WAKE_INTERVAL_NS, WAKE_BURST_NS))
+		return true;
+	wake_used_until_ns[class] = bpf_ktime_get_boot_ns() + WAKE_BURST_NS + WAKE_INTERVAL_NS;
+	return false;
+}
 
 /*
  * Wakes the reader for the first record in an empty ring, and for the one that takes the pending bytes across the
  * threshold. If two CPUs write at the same time, both may miss that; the reader also polls on a timer.
  */
-static __always_inline u64 wake_flags(void *ring, u32 size)
+static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 {
 	u64 pending;
 
 	if (!config_wake_bytes)
 		return BPF_RB_NO_WAKEUP;
 	pending = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
-	if (!pending && !exceeds_rate(&wake_used_until_ns, WAKE_INTERVAL_NS, WAKE_BURST_NS))
+	if (!pending && may_wake(class))
 		return BPF_RB_FORCE_WAKEUP;
 	if (pending < config_wake_bytes && pending + size >= config_wake_bytes)
 		return BPF_RB_FORCE_WAKEUP;
 	return BPF_RB_NO_WAKEUP;
 }
 
-#define OUTPUT(ring, data, size) bpf_ringbuf_output(&(ring), data, size, wake_flags(&(ring), size))
+#define OUTPUT(ring, class, data, size) bpf_ringbuf_output(&(ring), data, size, wake_flags(&(ring), class, size))
 
 static __always_inline bool holds_more(void *ring, u32 bytes)
 {
@@ -158,10 +167,10 @@ static __always_inline void count_dropped(struct class_counters *counter, u32 cl
 static __always_inline long output(u32 class, struct record_header *header, u32 size)
 {
 	if (class == CLASS_CRITICAL)
-		return OUTPUT(critical, header, size);
+		return OUTPUT(critical, CLASS_CRITICAL, header, size);
 	if (class == CLASS_NORMAL)
-		return OUTPUT(normal, header, size);
-	return OUTPUT(bulk, header, size);
+		return OUTPUT(normal, CLASS_NORMAL, header, size);
+	return OUTPUT(bulk, CLASS_BULK, header, size);
 }
 
 /*

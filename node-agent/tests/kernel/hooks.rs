@@ -121,3 +121,20 @@ fn direct_reads_are_used_if_the_kernel_supports_them() {
     assert_eq!(KernelSource::open(&options).unwrap().has_direct_reads(), is_supported);
     workload.run();
 }
+
+#[test]
+fn first_event_wakes_the_reader() {
+    let Some(mut workload) = Workload::start("exec") else { return };
+    let options = KernelOptions { syscalls: RequiredSyscalls::state(), ..workload.options() };
+    let mut source = KernelSource::open(&options).unwrap();
+    source.next_batch(&mut Vec::new()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let critical = source.wake_descriptors().pop().unwrap().try_clone_to_owned().unwrap();
+        // SAFETY: the `AsyncFd` owns the descriptor.
+        let critical = unsafe { tokio::io::unix::AsyncFd::register(critical) }.unwrap();
+        workload.run();
+        let woken = tokio::time::timeout(crate::harness::TIMEOUT, critical.readable()).await;
+        assert!(woken.is_ok(), "no wake-up below the threshold");
+    });
+}

@@ -50,17 +50,31 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
 pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
     let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
     for ([first, second, third], shift) in trigrams.into_iter().zip([0, u32::BITS]) {
-        for bytes in forms(first).into_iter().flat_map(|first| forms(third).map(|third| [0, first, second, third])) {
-            // Hash function of `alternatives_of_trigram` in the BPF program.
-            let index = u32::from_le_bytes(bytes).wrapping_mul(2_654_435_761) >> 20;
-            table.alternatives[index as usize] |= u64::from(alternative) << shift;
+        for bytes in forms(first).into_iter().flat_map(|first| forms(third).map(|third| [first, second, third])) {
+            table.alternatives[hash(bytes)] |= u64::from(alternative) << shift;
         }
     }
+}
+
+/// Returns the index of a trigram, as `alternatives_of_trigram` does in the BPF program.
+fn hash([first, second, third]: Trigram) -> usize {
+    (u32::from_le_bytes([first, second, third, 0]).wrapping_mul(0xc2b2_af00) >> 20) as usize
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The official rules search for it, and it has no second trigram that would make up for a collision.
+    #[test]
+    fn parent_directory_collides_with_no_common_trigram() {
+        let mut table = PathTrigrams { alternatives: [0; 4096] };
+        add(&mut table, [*b"../"; 2], 1);
+        let from_kernel: Vec<u8> = COMMON.iter().map(|byte| if *byte == b'/' { 0 } else { *byte }).collect();
+        for three in COMMON.windows(3).chain(from_kernel.windows(3)) {
+            assert_eq!(table.alternatives[hash(three.try_into().unwrap())], 0, "{}", three.escape_ascii());
+        }
+    }
 
     #[test]
     fn rarest_trigrams_are_selected() {
