@@ -3,6 +3,7 @@ import ctypes, fcntl, mmap, os, socket, struct, sys
 
 REMOTE = ('203.0.113.9', 4711)
 AT_FDCWD = -100
+TIMEOUT_SECONDS = 10 * int(os.environ.get('TIERCEL_TEST_SLOWDOWN', 1))
 libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -40,8 +41,8 @@ def remote(script):
     server = socket.create_server(REMOTE)
     if not os.fork():
         os.environ.update(HOST=REMOTE[0], PORT=str(REMOTE[1]))
-        os.execlp('timeout', 'timeout', '10', 'bash', '-c', script)
-    server.settimeout(10)
+        os.execlp('timeout', 'timeout', str(TIMEOUT_SECONDS), 'bash', '-c', script)
+    server.settimeout(TIMEOUT_SECONDS)
     with server.accept()[0] as client:
         client.send(b'exit\n')
     os.wait()
