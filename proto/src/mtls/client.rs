@@ -1,6 +1,7 @@
 //! Client side: connects to members of the cluster and verifies them.
 
 use std::io::{self, Cursor};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +29,19 @@ use super::server::check_peer;
 /// Limit for connecting, including name resolution and TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How often a name is resolved again while its addresses do not respond.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Interval of keep-alive pings: half of the shortest idle timeout of common firewalls.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Limit for the response to a ping before the connection is closed.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The same two between members. A member that has moved to another address is not reached until the connection to its
+/// previous address is closed.
+const MEMBER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const MEMBER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Buffer for the first bytes of the server; its HTTP/2 settings take about 60 bytes.
 const GREETING_BYTES_MAX: usize = 1024;
@@ -68,10 +77,13 @@ impl ClientTls {
         endpoint(address)?.connect_with_connector(call.connector()).await.map_err(error)
     }
 
-    /// Like [`ClientTls::connect`], but connects at the first request and reconnects when the connection is lost.
+    /// Like [`ClientTls::connect`], for members: connects at the first request and reconnects when the connection is lost.
     pub fn connect_lazy(&self, address: &str, server_name: Option<&str>) -> Result<Channel, ConnectError> {
         let call = self.call(address, server_name)?;
-        Ok(endpoint(address)?.connect_with_connector_lazy(call.connector()))
+        let endpoint = endpoint(address)?
+            .http2_keep_alive_interval(MEMBER_KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(MEMBER_KEEP_ALIVE_TIMEOUT);
+        Ok(endpoint.connect_with_connector_lazy(call.connector()))
     }
 
     fn call(&self, address: &str, server_name: Option<&str>) -> Result<Call, ConnectError> {
@@ -143,10 +155,10 @@ impl Call {
 
     async fn connect_and_shake_hands(self) -> Result<Encrypted, ConnectError> {
         let Self { address, server_name, connector } = self;
-        let found = lookup_host(&address).await.map(Vec::from_iter);
-        let found = found.map_err(|source| ConnectError::Name { address: address.clone(), source })?;
+        let resolve = || async { lookup_host(&address).await.map(Vec::from_iter) };
+        let found = resolve().await.map_err(|source| ConnectError::Name { address: address.clone(), source })?;
         let connected = async {
-            let socket = TcpStream::connect(found.as_slice()).await?;
+            let socket = connect_tcp(found, resolve).await?;
             socket.set_nodelay(true)?;
             Ok(socket)
         };
@@ -154,6 +166,30 @@ impl Call {
         let failed = |error| ConnectError::Tls { address, reason: HandshakeError::of(&error) };
         let greeting = async { greeted(connector.connect(server_name, socket).await?).await };
         greeting.await.map(TokioIo::new).map_err(failed)
+    }
+}
+
+/// Connects to one of the addresses of a name, and starts again if the name gets other addresses meanwhile. The previous
+/// address of a restarted pod neither accepts nor refuses a connection.
+async fn connect_tcp<F>(mut addresses: Vec<SocketAddr>, resolve: impl Fn() -> F) -> io::Result<TcpStream>
+where
+    F: Future<Output = io::Result<Vec<SocketAddr>>>,
+{
+    loop {
+        let moved = async {
+            loop {
+                tokio::time::sleep(RESOLVE_INTERVAL).await;
+                if let Ok(found) = resolve().await
+                    && !found.iter().any(|address| addresses.contains(address))
+                {
+                    return found;
+                }
+            }
+        };
+        addresses = tokio::select! {
+            connected = TcpStream::connect(addresses.as_slice()) => return connected,
+            found = moved => found,
+        };
     }
 }
 
@@ -287,5 +323,28 @@ impl ServerCertVerifier for MemberVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.0.load().ca.clients.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_follows_a_name_whose_previous_address_does_not_respond() {
+        // The kernel ignores connections while the queue of a listener is full.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let previous = full.local_addr().unwrap();
+        let _queued = TcpStream::connect(previous).await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let current = listener.local_addr().unwrap();
+
+        let connecting = connect_tcp(vec![previous], || async { Ok(vec![current]) });
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap().unwrap();
+        assert_eq!(connected.peer_addr().unwrap(), current);
     }
 }
