@@ -371,8 +371,8 @@ impl GroupContent {
         fingerprints.extend(others.map(|(fingerprint, _)| fingerprint));
         let Kinds { known: kinds, are_more } = &self.omitted_kinds;
         let is_empty = self.findings.is_empty() && self.others.is_empty();
-        let is_covered = |kind @ (rule, ..): &(Text, Text, Priority)| {
-            silences.covers_kind(kind, known.are_on_several_hosts(rule, self.since), now)
+        let is_covered = |(rule, hostname, priority): &(Text, Text, Priority)| {
+            silences.covers_kind((rule, hostname, *priority), || known.are_on_several_hosts(rule, self.since), now)
         };
         if is_empty && !are_more && kinds.iter().all(is_covered) {
             self.omitted = 0;

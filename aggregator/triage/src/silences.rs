@@ -114,9 +114,10 @@ impl Silence {
         })
     }
 
-    /// Whether the silence covers a finding on all its hosts if it covers it on one of them.
-    fn covers_hosts(&self, are_several: bool) -> bool {
-        !are_several || self.matchers.include_all_hosts()
+    /// Whether the silence covers a finding on all its hosts if it covers it on one of them. `are_several` may scan all
+    /// findings, so it is called last.
+    fn covers_hosts(&self, are_several: impl Fn() -> bool) -> bool {
+        self.matchers.include_all_hosts() || !are_several()
     }
 
     /// Whether the silence covers every alert with this rule, host name and priority.
@@ -253,7 +254,7 @@ impl Silences {
     /// silence for one of them does not cover it.
     pub(super) fn covers(&self, alert: &StoredAlert, findings: &TrackedFindings, now: UnixMillis) -> bool {
         let is_on_several_hosts = findings.is_on_several_hosts(alert.fingerprint);
-        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.matchers.hold(alert))
+        self.active(now).any(|it| it.covers_hosts(|| is_on_several_hosts) && it.matchers.hold(alert))
     }
 
     /// The same for a finding of which a group keeps no alert.
@@ -265,8 +266,7 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let OtherFinding { rule, hostname, priority, .. } = other;
-        let is_on_several_hosts = findings.is_on_several_hosts(fingerprint);
-        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.covers_kind(rule, hostname, *priority))
+        self.covers_kind((rule, hostname, *priority), || findings.is_on_several_hosts(fingerprint), now)
     }
 
     /// Whether an active silence covers all alerts of the summary.
@@ -277,7 +277,7 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let are_on_several_hosts = || findings.are_on_several_hosts(&summary.rule, summary.since);
-        self.active(now).any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts()))
+        self.active(now).any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts))
     }
 
     /// Whether an active silence may cover an alert of the finding that a notification only counted.
@@ -288,12 +288,11 @@ impl Silences {
     /// Whether an active silence covers every alert with this rule, host name and priority.
     pub(super) fn covers_kind(
         &self,
-        kind: &(Text, Text, Priority),
-        is_on_several_hosts: bool,
+        (rule, hostname, priority): (&str, &str, Priority),
+        is_on_several_hosts: impl Fn() -> bool,
         now: UnixMillis,
     ) -> bool {
-        let (rule, hostname, priority) = kind;
-        self.active(now).any(|it| it.covers_hosts(is_on_several_hosts) && it.covers_kind(rule, hostname, *priority))
+        self.active(now).any(|it| it.covers_kind(rule, hostname, priority) && it.covers_hosts(&is_on_several_hosts))
     }
 
     fn active(&self, now: UnixMillis) -> impl Iterator<Item = &Silence> {
