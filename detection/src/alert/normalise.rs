@@ -45,7 +45,11 @@ pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn is_delimiter(character: char) -> bool {
-    character.is_whitespace() || "\"'`\\;|&<>(),=[]{}".contains(character)
+    character.is_whitespace()
+        || matches!(
+            character,
+            '"' | '\'' | '`' | '\\' | ';' | '|' | '&' | '<' | '>' | '(' | ')' | ',' | '=' | '[' | ']' | '{' | '}'
+        )
 }
 
 /// Removes dates and times.
