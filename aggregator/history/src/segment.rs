@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
+use tiercel_raft::PacedFile;
 
 use super::HistoryError;
 use super::block::Row;
@@ -142,7 +143,7 @@ pub(super) fn open(directory: &Path, infos: Vec<SegmentInfo>) -> Result<Segments
 /// A segment that is being written.
 pub(super) struct SegmentWriter {
     segment: Segment,
-    file: io::BufWriter<File>,
+    file: io::BufWriter<PacedFile>,
     length: u64,
     columns: ColumnsBuilder,
 }
@@ -150,7 +151,7 @@ pub(super) struct SegmentWriter {
 impl SegmentWriter {
     pub(super) fn create(directory: &Path, id: u64) -> Result<Self, HistoryError> {
         let segment = Segment::new(directory, SegmentInfo { id, ..SegmentInfo::default() });
-        let file = File::create(&segment.path).map_err(|source| segment.error(source))?;
+        let file = PacedFile::create(&segment.path).map_err(|source| segment.error(source))?;
         Ok(Self { segment, file: io::BufWriter::new(file), length: 0, columns: ColumnsBuilder::default() })
     }
 

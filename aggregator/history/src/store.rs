@@ -18,8 +18,8 @@ use super::{Cursor, Filter, HistoryAlert, HistoryError};
 use tiercel_raft::DiskError;
 use tiercel_triage::{ArchiveAlert, ArchiveCursor, UnixMillis};
 
-/// Page cache of the file; the default of the library is 1 GiB.
-const CACHE_BYTES: usize = 64 << 20;
+/// Page cache of the file; the default of the library is 1 GiB. The kernel caches the file too.
+const CACHE_BYTES: usize = 16 << 20;
 
 /// Limit for encoded alerts in one page for an archive, in bytes.
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;

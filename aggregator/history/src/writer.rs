@@ -98,7 +98,8 @@ impl Writer {
                 self.queue.confirm_written();
             }
             self.trim();
-            if !records.is_empty() {
+            // After a full transaction, more records are waiting.
+            if (1..WRITE_RECORDS_MAX).contains(&records.len()) {
                 self.queue.rest(WRITE_INTERVAL);
             }
         }

@@ -10,6 +10,7 @@ mod failure;
 mod health;
 mod log;
 mod membership;
+mod paced_file;
 mod protocol;
 mod quorum;
 mod recovery;
@@ -35,6 +36,7 @@ pub use health::doctor::HealthReport;
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS, WriteStats};
 pub use membership::admin::OPERATION_TIMEOUT;
 pub use membership::join::{JoinError, join, owner_of};
+pub use paced_file::PacedFile;
 pub use protocol::join_token::{JoinToken, JoinTokenError};
 pub use protocol::operation::{Operation, OperationError, Outcome};
 pub use protocol::peer_info::{

@@ -24,10 +24,6 @@ use uuid::Uuid;
 /// Interval between checks whether a snapshot is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of entries per purge. A purge blocks openraft and delays acks: a step takes some milliseconds, a
-/// purge of all entries at once a quarter of a second.
-const PURGED_AT_ONCE_MAX: usize = 128;
-
 /// Pause before the completion of an interrupted membership change is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -203,8 +199,9 @@ impl SnapshotScheduler {
         let snapshot = metrics.snapshot.map_or(0, |id| id.index);
         if self.asked_at.is_some_and(|asked_at| snapshot >= asked_at) {
             self.asked_at = None;
-            if let Some(point) = self.log.purge_point(self.triggers.bytes_kept, snapshot) {
-                self.purge(metrics.purged.map_or(0, |id| id.index), point).await?;
+            for point in self.log.purge_points(self.triggers.bytes_kept, snapshot) {
+                self.raft.trigger().purge_log(point).await?;
+                tokio::time::sleep(PURGE_PAUSE).await;
             }
         }
         let appended = self.log.appended_bytes();
@@ -218,22 +215,6 @@ impl SnapshotScheduler {
         }
         Ok(())
     }
-
-    async fn purge(&self, purged: u64, through: u64) -> Result<(), openraft::error::Fatal<u64>> {
-        for point in purge_points(purged, through) {
-            self.raft.trigger().purge_log(point).await?;
-            if point < through {
-                tokio::time::sleep(PURGE_PAUSE).await;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Splits the purge of the entries after `purged` into steps. Returns the last log index of each step; the final one is
-/// `through`.
-fn purge_points(purged: u64, through: u64) -> impl Iterator<Item = u64> {
-    (purged..through).step_by(PURGED_AT_ONCE_MAX).skip(1).chain([through])
 }
 
 #[cfg(test)]
@@ -256,12 +237,5 @@ mod tests {
             assert_eq!(reason, "failed to write log: disk is full; free disk space");
         }
         assert_eq!(cause_of(&Fatal::Panicked), "panicked");
-    }
-
-    #[test]
-    fn entries_are_purged_in_steps() {
-        assert_eq!(purge_points(100, 400).collect::<Vec<_>>(), [228, 356, 400]);
-        assert_eq!(purge_points(100, 228).collect::<Vec<_>>(), [228]);
-        assert_eq!(purge_points(0, 1).collect::<Vec<_>>(), [1]);
     }
 }

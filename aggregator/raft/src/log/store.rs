@@ -143,15 +143,20 @@ impl LogStore {
         self.last_at_start
     }
 
+    /// Returns the index of the last entry, even if it is still being written.
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.tail().last().map(|last| last.index)
+    }
+
     /// Returns the number of bytes appended since the process started.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.tail().appended_bytes()
     }
 
-    /// Returns the index of the last entry to purge so that at most `bytes_kept_max` bytes remain, but never an index
-    /// after `through_max`.
-    pub(crate) fn purge_point(&self, bytes_kept_max: u64, through_max: u64) -> Option<u64> {
-        self.tail().purge_point(bytes_kept_max, through_max)
+    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes remain, but never an
+    /// index after `through_max`.
+    pub(crate) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
+        self.tail().purge_points(bytes_kept_max, through_max)
     }
 
     /// Writes all pending jobs and waits until the writer thread has ended.

@@ -7,7 +7,12 @@ use crate::protocol::types::{Entry, LogId};
 
 /// Maximum size of the entries in memory, which serve peers that are almost up to date. Entries that are not durable
 /// yet are always kept; the limits of `ingest` bound their size.
-const CACHED_BYTES_MAX: usize = 32 << 20;
+const CACHED_BYTES_MAX: usize = 16 << 20;
+
+/// Limits for one step of a purge, which blocks openraft and delays acks. A purge of all entries at once takes a quarter
+/// of a second.
+const PURGE_STEP_ENTRIES: usize = 128;
+const PURGE_STEP_BYTES: usize = 2 << 20;
 
 /// The part of the log that is available without disk access.
 #[derive(Debug, Default)]
@@ -126,19 +131,26 @@ impl Tail {
         Some(entries)
     }
 
-    /// Returns the index of the last entry to purge so that at most `bytes_kept_max` bytes remain, but never an index
-    /// after `through_max`.
-    pub(super) fn purge_point(&self, bytes_kept_max: u64, through_max: u64) -> Option<u64> {
+    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes remain, but never an
+    /// index after `through_max`.
+    pub(super) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         let mut bytes = self.sizes_bytes;
-        let mut point = None;
+        let (mut points, mut unfinished) = (Vec::new(), None);
+        let (mut step_entries, mut step_bytes) = (0, 0);
         for (index, size) in (self.first_index..=through_max).zip(&self.sizes) {
             if bytes <= bytes_kept_max {
                 break;
             }
             bytes -= *size as u64;
-            point = Some(index);
+            unfinished = Some(index);
+            (step_entries, step_bytes) = (step_entries + 1, step_bytes + size);
+            if step_entries >= PURGE_STEP_ENTRIES || step_bytes >= PURGE_STEP_BYTES {
+                points.extend(unfinished.take());
+                (step_entries, step_bytes) = (0, 0);
+            }
         }
-        point
+        points.extend(unfinished);
+        points
     }
 
     fn size(&self, index: u64) -> usize {
@@ -155,4 +167,17 @@ impl Tail {
 
 fn next_index(after: Option<LogId>) -> u64 {
     after.map_or(0, |log_id| log_id.index + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_of_a_purge_are_limited_by_entries_and_bytes() {
+        let tail =
+            |bytes| Tail::new(&Found { sizes: (101..500).map(|index| (index, bytes)).collect(), ..Found::default() });
+        assert_eq!(tail(100).purge_points(0, 400), [228, 356, 400]);
+        assert_eq!(tail(512 << 10).purge_points(0, 108), [104, 108]);
+    }
 }

@@ -2,6 +2,7 @@
 //! used.
 
 use crate::disk_error::DiskError;
+use crate::paced_file::PacedFile;
 use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{LogId, SnapshotMeta};
 use crate::state_machine::state_checksum::DivergenceMonitor;
@@ -137,13 +138,14 @@ impl SnapshotFolder {
 
     /// Writes a snapshot and removes older ones.
     pub(crate) fn store(&self, contents: &Contents) -> Result<SnapshotFile, SnapshotError> {
-        let bytes = encode(contents)?;
+        let (head, state) = encode_parts(contents)?;
         // The snapshot ID in a received file is set by the sender, so it must not determine the path.
         let name = name_of(contents.meta.last_log_id);
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
-        let mut file = File::create(&temporary).map_err(failed("create", &temporary))?;
-        file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
+        let mut file = PacedFile::create(&temporary).map_err(failed("create", &temporary))?;
+        let written = file.write_all(&head).and_then(|()| file.write_all(state.bytes()));
+        written.and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
         fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
         self.sync()?;
         // A newer snapshot may have been received from a peer while this one was built; it must be kept.
@@ -218,14 +220,20 @@ fn open(path: &Path) -> Result<SnapshotFile, SnapshotError> {
 
 /// Encodes the contents of a snapshot file.
 pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
+    encode_parts(contents).map(|(head, state)| [&head, state.bytes()].concat())
+}
+
+/// Returns the start of the file and the state that follows it. They are separate, so that a large state is not copied.
+fn encode_parts(contents: &Contents) -> Result<(Vec<u8>, Encoded), SnapshotError> {
     let failed = |source| SnapshotError::Encode { source };
     let state = Encoded::new(contents.state.format(), &contents.state).map_err(failed)?;
     let mut bytes = [&MAGIC[..], &[0; 4], &state.format().to_be_bytes()].concat();
     bytes = postcard::to_extend(&(RELEASE, &contents.meta), bytes).map_err(|error| failed(error.into()))?;
-    bytes.extend(state.bytes());
-    let checksum = crc32fast::hash(&bytes[HEADER_BYTES..]);
-    bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&checksum.to_be_bytes());
-    Ok(bytes)
+    let mut checksum = crc32fast::Hasher::new();
+    checksum.update(&bytes[HEADER_BYTES..]);
+    checksum.update(state.bytes());
+    bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&checksum.finalize().to_be_bytes());
+    Ok((bytes, state))
 }
 
 fn read(snapshot: &SnapshotFile) -> Result<Contents, SnapshotError> {

@@ -128,11 +128,11 @@ async fn log_is_purged_by_bytes_but_not_past_the_snapshot() {
     let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
     log.blocking_append(blanks(1..=100)).await.unwrap();
     let bytes = log.appended_bytes();
-    assert_eq!(log.purge_point(bytes, 100), None);
-    assert_eq!(log.purge_point(bytes / 2, 100), Some(50));
-    assert_eq!(log.purge_point(0, 30), Some(30));
+    assert_eq!(log.purge_points(bytes, 100).last(), None);
+    assert_eq!(log.purge_points(bytes / 2, 100).last(), Some(&50));
+    assert_eq!(log.purge_points(0, 30).last(), Some(&30));
     log.purge(log_id(2, 1, 30)).await.unwrap();
-    assert_eq!(log.purge_point(0, 30), None);
+    assert_eq!(log.purge_points(0, 30).last(), None);
 }
 
 #[tokio::test]
