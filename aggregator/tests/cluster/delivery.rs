@@ -1,5 +1,7 @@
 //! Each notification arrives once; a retry after an unknown result is marked as a possible duplicate.
 
+use std::time::{Duration, Instant};
+
 use tiercel_aggregator::shared_config::SharedConfig;
 use tiercel_notify::Receivers;
 use tiercel_triage::{Command, Content, Counters, FailureReason, Route, State};
@@ -86,7 +88,7 @@ fn rejections_in_a_row_slow_the_attempts_down() {
         assert_eq!(agent.send(1, &rules).await, Answer::Ack(64));
         counters_when(&bench, 1, "rejections", |sums| sums.failed_total() >= 3).await;
         // Shorter than the shortest pause: without pauses, all notifications would have failed by now.
-        tokio::time::sleep(std::time::Duration::from_millis(700)).await;
+        tokio::time::sleep(Duration::from_millis(700)).await;
         let dead = bench.node(1).cluster.counters().failed_total();
         assert!(dead < 32, "{dead} failed at once");
     });
@@ -104,9 +106,12 @@ fn next_leader_repeats_what_may_have_arrived_and_says_so() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
         wait_until("the first attempt", || receiver.seen().first().cloned()).await;
+        let claim = bench.node(leader).cluster.read(|state| state.open_claims().next()).unwrap();
+        let killed_at = Instant::now();
         bench.kill(leader);
         let next = bench.leader().await;
         let counters = counters_when(&bench, next, "the repeat", |sums| sums.delivered == 1).await;
+        assert!(killed_at.elapsed() >= Duration::from_millis(claim.valid_ms), "the claim was still valid");
         assert_eq!((counters.result_unknown, counters.attempts), (1, 2));
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);
