@@ -8,7 +8,7 @@ use actix::prelude::*;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
-use super::batcher::{Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, is_urgent};
+use super::batcher::{Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency};
 use super::proposer::Proposer;
 use super::stats::{Counts, add};
 use tiercel_raft::{Admitted, ProposeError};
@@ -17,10 +17,6 @@ use tiercel_triage::Batch;
 /// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is full, the agent is
 /// asked to retry later.
 const MAILBOX_MESSAGES_MAX: usize = 1024;
-
-/// Indexes of [`BatcherActor::batchers`].
-const URGENT: usize = 0;
-const OTHERS: usize = 1;
 
 /// Submits batches.
 #[derive(Debug, Message)]
@@ -50,8 +46,7 @@ pub(super) struct ReplyHandle {
 
 /// Collects submissions into proposals.
 pub(super) struct BatcherActor {
-    /// One for critical alerts, so that they do not wait behind a storm, and one for all others.
-    batchers: [Batcher<ReplyHandle>; 2],
+    batcher: Batcher<ReplyHandle>,
     proposer: Proposer,
     counts: Arc<Counts>,
     drains: Vec<oneshot::Sender<()>>,
@@ -61,43 +56,40 @@ pub(super) struct BatcherActor {
 
 impl BatcherActor {
     pub(super) fn new(proposer: Proposer, counts: Arc<Counts>) -> Self {
-        Self { batchers: [Batcher::new(), Batcher::new()], proposer, counts, drains: Vec::new(), will_flush: false }
+        Self { batcher: Batcher::new(), proposer, counts, drains: Vec::new(), will_flush: false }
     }
 
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let in_flight_max = if self.proposer.leads() { LEADING_IN_FLIGHT_MAX } else { FOLLOWING_IN_FLIGHT_MAX };
-        for queue in [URGENT, OTHERS] {
-            while let Some(taken) = self.batchers[queue].take(in_flight_max, Instant::now()) {
-                self.propose(queue, taken, ctx);
-            }
+        while let Some((urgency, taken)) = self.batcher.take(in_flight_max, Instant::now()) {
+            self.propose(urgency, taken, ctx);
         }
-        let wait = self.batchers[OTHERS].due_in(Instant::now()).filter(|wait| !wait.is_zero() && !self.will_flush);
+        let wait = self.batcher.due_in(Instant::now()).filter(|wait| !wait.is_zero() && !self.will_flush);
         if let Some(wait) = wait {
             ctx.notify_later(Flush, wait);
             self.will_flush = true;
         }
-        if self.batchers.iter().all(Batcher::is_idle) {
+        if self.batcher.is_idle() {
             // The caller may have timed out.
             for drain in self.drains.drain(..) {
                 drain.send(()).ok();
             }
         }
-        let pending_bytes: usize = self.batchers.iter().map(Batcher::pending_bytes).sum();
-        self.counts.pending_bytes.store(pending_bytes as u64, Ordering::Relaxed);
+        self.counts.pending_bytes.store(self.batcher.pending_bytes() as u64, Ordering::Relaxed);
     }
 
-    fn propose(&mut self, queue: usize, taken: Vec<Submission<ReplyHandle>>, ctx: &mut Context<Self>) {
+    fn propose(&mut self, urgency: Urgency, taken: Vec<Submission<ReplyHandle>>, ctx: &mut Context<Self>) {
         add(&self.counts.proposals, 1);
         let items = taken.iter().flat_map(|submission| &submission.batches).map(|batch| batch.items.len()).sum();
         add(&self.counts.proposed_items, items);
         let mut proposal = Box::pin(self.proposer.clone().propose(taken));
         // The first poll submits the proposal, so proposals keep their order regardless of later polling.
         if (&mut proposal).now_or_never().is_some() {
-            self.batchers[queue].finished();
+            self.batcher.finished(urgency);
             return;
         }
         ctx.spawn(proposal.into_actor(self).map(move |(), actor, ctx| {
-            actor.batchers[queue].finished();
+            actor.batcher.finished(urgency);
             actor.flush(ctx);
         }));
     }
@@ -120,8 +112,7 @@ impl Handler<Submit> for BatcherActor {
     type Result = ();
 
     fn handle(&mut self, submit: Submit, ctx: &mut Self::Context) {
-        let queue = if submit.batches.iter().any(is_urgent) { URGENT } else { OTHERS };
-        if let Err(handle) = self.batchers[queue].add(submit.handle, submit.batches, Instant::now()) {
+        if let Err(handle) = self.batcher.add(submit.handle, submit.batches, Instant::now()) {
             drop(handle.answer.send(Err(ProposeError::Busy)));
         }
         self.flush(ctx);

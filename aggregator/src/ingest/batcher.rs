@@ -23,6 +23,8 @@ pub(super) const FOLLOWING_IN_FLIGHT_MAX: usize = 1;
 
 /// Limit for pending submissions in bytes. Beyond it agents are asked to retry later; they keep the alerts on disk.
 const PENDING_BYTES_MAX: usize = 64 << 20;
+/// The part of it that is for critical alerts.
+const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
 /// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and numbers.
 const ITEM_OVERHEAD_BYTES: usize = 160;
@@ -33,6 +35,23 @@ const TEXT_OVERHEAD_BYTES: usize = 3;
 /// Submissions that wait for a proposal. `T` identifies the caller of each one.
 #[derive(Debug)]
 pub(super) struct Batcher<T> {
+    /// Critical alerts have their own queue, so that they do not wait behind a storm.
+    urgent: Queue<T>,
+    normal: Queue<T>,
+}
+
+/// Selects a queue of the [`Batcher`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Urgency {
+    Urgent,
+    Normal,
+}
+
+/// Submissions that are proposed in order.
+#[derive(Debug)]
+struct Queue<T> {
+    linger: Duration,
+    bytes_max: usize,
     pending: VecDeque<Submission<T>>,
     /// Total of all pending submissions.
     load: Load,
@@ -53,20 +72,64 @@ pub(super) struct Submission<T> {
 struct Load {
     bytes: usize,
     items: usize,
-    /// Submissions with critical alerts, which must not wait.
-    urgent: usize,
 }
 
 impl<T> Batcher<T> {
     pub(super) fn new() -> Self {
-        Self { pending: VecDeque::new(), load: Load::default(), in_flight: 0 }
+        Self {
+            urgent: Queue::new(Duration::ZERO, URGENT_BYTES_MAX),
+            normal: Queue::new(LINGER, PENDING_BYTES_MAX - URGENT_BYTES_MAX),
+        }
     }
 
     /// Adds a submission, or returns its handle if there is no room.
     pub(super) fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
+        let urgency = if batches.iter().any(is_urgent) { Urgency::Urgent } else { Urgency::Normal };
+        self.queue(urgency).add(handle, batches, now)
+    }
+
+    /// Returns the submissions of the next proposal if it is due. `in_flight_max` applies to each queue.
+    pub(super) fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<(Urgency, Vec<Submission<T>>)> {
+        let take = |urgency| Some((urgency, self.queue(urgency).take(in_flight_max, now)?));
+        [Urgency::Urgent, Urgency::Normal].into_iter().find_map(take)
+    }
+
+    /// Marks one proposal as finished.
+    pub(super) fn finished(&mut self, urgency: Urgency) {
+        self.queue(urgency).in_flight -= 1;
+    }
+
+    /// Time for which the next proposal waits for more submissions; `None` if there is none.
+    pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
+        self.normal.due_in(now)
+    }
+
+    /// Whether there are no pending submissions and no proposals in progress.
+    pub(super) fn is_idle(&self) -> bool {
+        [&self.urgent, &self.normal].iter().all(|queue| queue.pending.is_empty() && queue.in_flight == 0)
+    }
+
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.urgent.load.bytes + self.normal.load.bytes
+    }
+
+    fn queue(&mut self, urgency: Urgency) -> &mut Queue<T> {
+        match urgency {
+            Urgency::Urgent => &mut self.urgent,
+            Urgency::Normal => &mut self.normal,
+        }
+    }
+}
+
+impl<T> Queue<T> {
+    fn new(linger: Duration, bytes_max: usize) -> Self {
+        Self { linger, bytes_max, pending: VecDeque::new(), load: Load::default(), in_flight: 0 }
+    }
+
+    fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
         let load = Load::of(&batches);
         // A submission above the limit is accepted when nothing else is pending, otherwise it would always be rejected.
-        if !self.pending.is_empty() && self.load.bytes + load.bytes > PENDING_BYTES_MAX {
+        if !self.pending.is_empty() && self.load.bytes + load.bytes > self.bytes_max {
             return Err(handle);
         }
         self.load = self.load.plus(load);
@@ -74,8 +137,7 @@ impl<T> Batcher<T> {
         Ok(())
     }
 
-    /// Returns the submissions of the next proposal if it is due.
-    pub(super) fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<Vec<Submission<T>>> {
+    fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<Vec<Submission<T>>> {
         if self.pending.is_empty() || self.in_flight >= in_flight_max || !self.is_due(now) {
             return None;
         }
@@ -94,31 +156,13 @@ impl<T> Batcher<T> {
         Some(taken)
     }
 
-    /// Marks one proposal as finished.
-    pub(super) fn finished(&mut self) {
-        self.in_flight -= 1;
-    }
-
-    /// Time until the next proposal is due; `None` if nothing is pending.
-    pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
+    fn due_in(&self, now: Instant) -> Option<Duration> {
         let first = self.pending.front()?;
-        Some((first.came_at + LINGER).saturating_duration_since(now))
-    }
-
-    /// Whether there are no pending submissions and no proposals in progress.
-    pub(super) fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.in_flight == 0
-    }
-
-    pub(super) fn pending_bytes(&self) -> usize {
-        self.load.bytes
+        Some((first.came_at + self.linger).saturating_duration_since(now))
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        self.in_flight == 0
-            || self.load.urgent > 0
-            || self.load.is_full()
-            || self.pending.front().is_some_and(|first| now.saturating_duration_since(first.came_at) >= LINGER)
+        self.in_flight == 0 || self.load.is_full() || self.due_in(now) == Some(Duration::ZERO)
     }
 }
 
@@ -129,16 +173,15 @@ impl Load {
             load.items += batch.items.len();
             load.bytes += batch.items.iter().map(item_bytes).sum::<usize>();
         }
-        load.urgent = usize::from(batches.iter().any(is_urgent));
         load
     }
 
     fn plus(self, other: Self) -> Self {
-        Self { bytes: self.bytes + other.bytes, items: self.items + other.items, urgent: self.urgent + other.urgent }
+        Self { bytes: self.bytes + other.bytes, items: self.items + other.items }
     }
 
     fn minus(self, other: Self) -> Self {
-        Self { bytes: self.bytes - other.bytes, items: self.items - other.items, urgent: self.urgent - other.urgent }
+        Self { bytes: self.bytes - other.bytes, items: self.items - other.items }
     }
 
     fn is_full(self) -> bool {
@@ -177,7 +220,7 @@ fn item_bytes(item: &Item) -> usize {
 
 /// Whether a batch has critical alerts and may overtake others. The batches of an agent must keep their order within a
 /// lane; the HTTP input submits one at a time.
-pub(super) fn is_urgent(batch: &Batch) -> bool {
+fn is_urgent(batch: &Batch) -> bool {
     match &batch.origin {
         Origin::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
         Origin::Spool { .. } | Origin::Direct => batch.items.iter().any(|item| match item {
@@ -207,8 +250,8 @@ mod tests {
         vec![Batch { origin, items: (0..items).map(|_| Item::Invalid { reason: "".into() }).collect() }]
     }
 
-    fn handles(taken: Option<Vec<Submission<u32>>>) -> Vec<u32> {
-        taken.unwrap_or_default().into_iter().map(|submission| submission.handle).collect()
+    fn handles(taken: Option<(Urgency, Vec<Submission<u32>>)>) -> Vec<u32> {
+        taken.into_iter().flat_map(|(_, taken)| taken).map(|submission| submission.handle).collect()
     }
 
     #[test]
@@ -231,20 +274,23 @@ mod tests {
         assert_eq!(batcher.due_in(now), Some(LINGER));
         assert_eq!(handles(batcher.take(4, now + LINGER)), [2, 3]);
         batcher.add(4, batch(Lane::Rest, 1), now).unwrap();
-        batcher.finished();
-        batcher.finished();
+        batcher.finished(Urgency::Normal);
+        batcher.finished(Urgency::Normal);
         assert_eq!(handles(batcher.take(4, now)), [4]);
     }
 
     #[test]
-    fn critical_submission_flushes_all_pending_ones() {
+    fn critical_submission_overtakes_others_and_does_not_linger() {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
         batcher.take(4, now).unwrap();
         batcher.add(2, batch(Lane::Rest, 1), now).unwrap();
         batcher.add(3, batch(Lane::Critical, 1), now).unwrap();
-        assert_eq!(handles(batcher.take(4, now)), [2, 3]);
+        assert_eq!(handles(batcher.take(1, now)), [3], "although no other proposal may start");
+        batcher.add(4, batch(Lane::Critical, 1), now + LINGER).unwrap();
+        assert_eq!(handles(batcher.take(4, now + LINGER)), [4]);
+        assert_eq!(handles(batcher.take(4, now + LINGER)), [2]);
     }
 
     #[test]
@@ -265,13 +311,16 @@ mod tests {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
-        let fitting = u32::try_from(PENDING_BYTES_MAX / per_submission).unwrap();
+        let fitting = u32::try_from((PENDING_BYTES_MAX - URGENT_BYTES_MAX) / per_submission).unwrap();
         for handle in 0..fitting {
             batcher.add(handle, batch(Lane::Rest, 20_000), now).unwrap();
         }
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Err(99));
         batcher.take(4, now).unwrap();
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Ok(()));
+        let critical = (0..fitting).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
+        assert_eq!(critical.count(), URGENT_BYTES_MAX / per_submission, "critical alerts have their own room");
+        assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);
     }
 
     #[test]
