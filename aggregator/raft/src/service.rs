@@ -8,8 +8,9 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{OperateRequest, Operation};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{Raft, Snapshot};
+use crate::protocol::types::{Raft, Snapshot, TypeConfig};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
+use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_proto::error::{ErrorCode, WireError};
@@ -89,7 +90,8 @@ impl Service {
 #[tonic::async_trait]
 impl v1::raft_server::Raft for Service {
     async fn append_entries(&self, request: Request<v1::RaftRequest>) -> Result<Response<v1::RaftResponse>, Status> {
-        let message = self.consensus(&request.into_inner().body)?;
+        let message: AppendEntriesRequest<TypeConfig> = self.consensus(&request.into_inner().body)?;
+        self.cluster.record_leader_contact(&message.vote);
         answer(&self.raft().append_entries(message).await)
     }
 

@@ -44,6 +44,7 @@ impl Cluster {
         tokio::spawn(cluster.peer_monitor(is_known, failure).run());
         let (inner, trend) = (&cluster.inner, cluster.inner.disk_trend.clone());
         tokio::spawn(trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
+        tokio::spawn(inner.stop.clone().run_until_cancelled_owned(cluster.clone().schedule_elections()));
         Ok(cluster)
     }
 

@@ -27,7 +27,8 @@ use tiercel_triage::{AgentReport, BatchReply, HeartbeatReport};
 const UNANSWERED_BATCHES_MAX: usize = 32;
 
 /// Retry delays for agents, by reason.
-const AFTER_ELECTION: Duration = Duration::from_millis(500);
+const AFTER_ELECTION: Duration = Duration::from_millis(100);
+const AFTER_UNAVAILABLE: Duration = Duration::from_millis(500);
 const AFTER_BUSY: Duration = Duration::from_millis(200);
 const AFTER_UNKNOWN: Duration = Duration::from_millis(100);
 const AFTER_CONFLICT: Duration = Duration::from_secs(30);
@@ -276,7 +277,8 @@ impl Address {
 
     fn deferred(&self, error: &ProposeError) -> v1::forward_response::Kind {
         let after = match error {
-            ProposeError::NotLeader { .. } | ProposeError::NoQuorum { .. } | ProposeError::Stopping => AFTER_ELECTION,
+            ProposeError::NotLeader { .. } => AFTER_ELECTION,
+            ProposeError::NoQuorum { .. } | ProposeError::Stopping => AFTER_UNAVAILABLE,
             ProposeError::Busy => AFTER_BUSY,
             ProposeError::Unknown => AFTER_UNKNOWN,
         };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -48,6 +49,8 @@ pub(crate) struct Bench {
     /// Nodes that joined with a join token.
     joined: BTreeSet<NodeId>,
     triggers: SnapshotTriggers,
+    /// Shortest and longest election timeout.
+    pub(crate) election_timeout: Range<Duration>,
     /// Time without a heartbeat after which an agent is offline.
     pub(crate) offline_after: Duration,
     /// Whether nodes have a history. Those with an archive always have one.
@@ -95,6 +98,9 @@ impl Bench {
             members,
             joined: BTreeSet::new(),
             triggers,
+            // A vote must reach two disks within the shortest timeout less half of the longest one, which takes long on
+            // a busy machine.
+            election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             offline_after: Duration::from_secs(60),
             has_history: false,
             nodes: BTreeMap::new(),
@@ -415,10 +421,8 @@ impl Bench {
             members: if self.joined.contains(&id) { BTreeMap::new() } else { self.founders() },
             bootstrap: !self.joined.contains(&id),
             heartbeat: Duration::from_millis(150),
-            // A vote must reach two disks within the shortest timeout less half of the longest one, which takes long on
-            // a busy machine.
-            election_timeout_min: Duration::from_millis(2200),
-            election_timeout_max: Duration::from_millis(3000),
+            election_timeout_min: self.election_timeout.start,
+            election_timeout_max: self.election_timeout.end,
             snapshot: self.triggers,
             checksum_interval: Duration::from_secs(1),
         }

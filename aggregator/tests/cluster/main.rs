@@ -10,6 +10,7 @@ mod backups;
 mod bench;
 mod config;
 mod delivery;
+mod elections;
 mod membership;
 mod quarantine;
 mod receiver;

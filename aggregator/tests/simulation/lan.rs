@@ -21,7 +21,7 @@ use tiercel_raft::testing::{Raft, RaftError, Snapshot, Vote};
 use tiercel_raft::{Cluster, Member, NodeId, TypeConfig};
 
 /// Pause before the next attempt to reach a peer that refused the connection.
-const DEAD_PEER_PAUSE: Duration = Duration::from_millis(500);
+const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
 
 /// One run of a node. Messages from earlier runs are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,7 @@ pub struct ClusterConfig {
     /// Interval between heartbeats of the leader.
     pub heartbeat: Duration,
     /// Minimum time without contact to the leader before a node starts an election. Each node draws a random timeout
-    /// between the minimum and the maximum.
+    /// between the minimum and the maximum. A leader that responds to no probe either is replaced when its lease ends.
     pub election_timeout_min: Duration,
     /// Maximum time without contact to the leader before a node starts an election.
     pub election_timeout_max: Duration,

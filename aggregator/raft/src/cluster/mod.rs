@@ -1,6 +1,7 @@
 //! The handle through which other modules submit proposals, read the state and watch the cluster.
 
 pub(crate) mod config;
+mod elections;
 pub(crate) mod leadership;
 pub(crate) mod read_index;
 pub(crate) mod status;
@@ -71,6 +72,8 @@ pub(crate) struct Inner {
     failure: watch::Receiver<Option<Failure>>,
     /// Maximum time since the last quorum contact. After that, the leader rejects proposals.
     pub(crate) quorum_contact_max: Duration,
+    /// When the last message from a leader arrived.
+    leader_contact: Mutex<Option<Instant>>,
     /// State of the scheduled backups on this node; `None` without a schedule.
     pub(crate) backups: Mutex<Option<BackupRecord>>,
     /// Held during a membership change, because only one may be in progress.
@@ -126,6 +129,7 @@ impl Cluster {
             membership: membership_seen,
             failure: failure_seen,
             quorum_contact_max: config.lease(),
+            leader_contact: Mutex::default(),
             backups: Mutex::default(),
             changes: tokio::sync::Mutex::new(()),
             resigning: AtomicBool::new(false),
@@ -148,10 +152,16 @@ impl Cluster {
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
-        // openraft keeps a leader without a quorum. After the longest election timeout, another one may have been elected.
-        let contact_max_ms = 2 * self.inner.quorum_contact_max.as_millis();
-        let has_quorum = status.last_quorum_contact_ms.is_some_and(|ms| u128::from(ms) <= contact_max_ms);
-        status.leader = status.leader.filter(|leader| *leader != status.node || has_quorum);
+        // openraft keeps a leader without contact, even across a restart. After the longest election timeout, another one
+        // may have been elected.
+        let since_contact = if status.leader == Some(status.node) {
+            status.last_quorum_contact_ms.map(Duration::from_millis)
+        } else {
+            self.since_leader_contact()
+        };
+        if since_contact.is_none_or(|elapsed| elapsed > 2 * self.inner.quorum_contact_max) {
+            status.leader = None;
+        }
         status
     }
 
@@ -197,6 +207,8 @@ impl Cluster {
             time: wall_clock(),
             certificate_ends_at: UnixMillis::default().plus(ends_at),
             applied_index: metrics.last_applied.map(|id| id.index),
+            last_log_index: metrics.last_log_index,
+            since_leader_contact: self.since_leader_contact(),
             fsync: FsyncTimes::from(&self.inner.log.writes()),
             disk_trend: self.inner.disk_trend.hours(),
             checksums: divergence.checksums(),
@@ -300,9 +312,15 @@ impl Cluster {
         })
     }
 
-    /// Forwards batches to the leader.
+    /// Forwards batches to the leader. Stops waiting when it is replaced, because a host without power closes no connection.
     pub async fn forward_batches(&self, leader: (NodeId, Member), batches: &[Batch]) -> Result<Admitted, ProposeError> {
-        self.inner.peers.forward_batches(leader, batches, PROPOSE_TIMEOUT).await
+        let (node, mut metrics) = (leader.0, self.inner.raft.server_metrics());
+        let replaced = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|current| current != node));
+        tokio::select! {
+            biased;
+            result = self.inner.peers.forward_batches(leader, batches, PROPOSE_TIMEOUT) => result,
+            _ = replaced => Err(ProposeError::Unknown),
+        }
     }
 
     /// Forwards agent heartbeats to the leader.

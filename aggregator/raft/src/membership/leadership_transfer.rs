@@ -1,9 +1,9 @@
 //! Transfers leadership to another voter.
 //!
-//! openraft has no message for a transfer, and followers reject vote requests until the lease of the leader has
-//! expired. Therefore the leader stops accepting proposals, waits until the target has the whole log, pauses its
-//! heartbeats until the lease has expired, and then requests an election from the target. The pause is half of the
-//! maximum election timeout.
+//! openraft has no message for a transfer. The leader stops accepting proposals, waits until the target has the whole
+//! log, and requests an election from the target. With up to three voters, the votes of these two are a quorum. Other
+//! followers vote only after the lease of the leader has expired, so a larger cluster first pauses for that time: half
+//! of the maximum election timeout.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::protocol::operation::{Operation, OperationError, Outcome};
 use crate::protocol::types::NodeId;
+use crate::quorum::majority;
 use tiercel_triage::{Author, AuthorKind, Change};
 use tracing::{info, warn};
 
@@ -46,6 +47,7 @@ impl Cluster {
             let message = format!("node {target} is already the leader");
             return Ok(Outcome { message, node: Some(target), token: None });
         }
+        self.outlast_own_lease().await;
         let before = self.node();
         // The audit log entry must be written before the transfer, because this node is not the leader afterwards.
         self.record(by, Change::new("transfer leadership", target, format!("node {before} leads"), "")).await;
@@ -77,6 +79,13 @@ impl Cluster {
         })
     }
 
+    /// Waits until this leader would vote for another node, which it does not for one lease after its election.
+    async fn outlast_own_lease(&self) {
+        if let Ok(Some(elected_at)) = self.inner.raft.with_raft_state(|state| state.vote_last_modified()).await {
+            tokio::time::sleep_until(elected_at + self.inner.quorum_contact_max).await;
+        }
+    }
+
     /// Returns the ID of the new leader.
     async fn transfer_to(&self, target: NodeId) -> Result<NodeId, OperationError> {
         let rejected = |what: &str| OperationError::Rejected {
@@ -85,14 +94,19 @@ impl Cluster {
         };
         let target_member = self.status().members.into_iter().find(|known| known.node == target);
         let target_member = target_member.ok_or_else(|| rejected("is not a member"))?.member;
+        // Proposals that were just accepted are on their way to the log.
+        tokio::time::sleep(POLL_INTERVAL).await;
         self.wait(CATCH_UP_TIMEOUT, || {
-            let status = self.status();
-            status.members.iter().any(|known| known.node == target && known.match_index == status.last_log_index)
+            let (status, last) = (self.status(), self.inner.log.last_index());
+            status.applied_index == last
+                && status.members.iter().any(|known| known.node == target && known.match_index == last)
         })
         .await
         .ok_or_else(|| rejected("did not catch up with the log"))?;
         self.inner.raft.runtime_config().heartbeat(false);
-        tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
+        if majority(self.status().members.iter().filter(|known| known.is_voter).count()) > 2 {
+            tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
+        }
         for _ in 0..ELECTIONS_MAX {
             if let Err(error) = self.inner.peers.request_election(target, &target_member, ELECTION_TIMEOUT).await {
                 warn!(%error, target, "failed to request an election, retrying");

@@ -2,6 +2,7 @@
 //! releases exchange it during an upgrade.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::protocol::types::NodeId;
 use bytes::Bytes;
@@ -54,6 +55,12 @@ pub struct PeerInfo {
     /// Log index of the last applied entry.
     #[serde(default)]
     pub applied_index: Option<u64>,
+    /// Log index of the last entry.
+    #[serde(default)]
+    pub last_log_index: Option<u64>,
+    /// Time since the last message from a leader; `None` if the process has received none.
+    #[serde(default)]
+    pub since_leader_contact: Option<Duration>,
     /// Durations of recent log writes.
     #[serde(default)]
     pub fsync: FsyncTimes,

@@ -27,7 +27,7 @@ use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 
 /// Pause before an unreachable peer is contacted again. A restarted peer waits up to this long for its first entry.
-const DEAD_PEER_PAUSE: Duration = Duration::from_millis(500);
+const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Number of snapshot chunks that are read ahead of the network.
 const SNAPSHOT_CHUNKS_AHEAD: usize = 4;

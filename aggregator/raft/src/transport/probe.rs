@@ -56,11 +56,20 @@ pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member
 
 /// Probes all these members at the same time.
 pub(crate) async fn probe_peers(peers: &Peers, members: BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, PeerStatus> {
+    probe_peers_within(peers, members, RESPONSE_TIMEOUT).await
+}
+
+/// Like [`probe_peers`], with another timeout.
+pub(crate) async fn probe_peers_within(
+    peers: &Peers,
+    members: BTreeMap<NodeId, Member>,
+    timeout: Duration,
+) -> BTreeMap<NodeId, PeerStatus> {
     let local_node = &peers.local_node;
     let request = PeerInfoRequest { node: local_node.node, disk: local_node.disk, cluster: local_node.cluster() };
     let request = &request;
     join_all(members.into_iter().map(|(node, member)| async move {
-        let answer = peers.probe(&member.raft, request, RESPONSE_TIMEOUT).await;
+        let answer = peers.probe(&member.raft, request, timeout).await;
         let now = wall_clock();
         let peer_status = match answer {
             Ok((peer_info, round_trip)) => {
@@ -68,7 +77,7 @@ pub(crate) async fn probe_peers(peers: &Peers, members: BTreeMap<NodeId, Member>
                 let clock_skew_ms = peer_info.time.plus_ms(half_ms).0.cast_signed() - now.0.cast_signed();
                 PeerStatus { response: Ok(peer_info), round_trip, clock_skew_ms }
             }
-            Err(error) => PeerStatus { response: Err(error), round_trip: RESPONSE_TIMEOUT, clock_skew_ms: 0 },
+            Err(error) => PeerStatus { response: Err(error), round_trip: timeout, clock_skew_ms: 0 },
         };
         (node, peer_status)
     }))

@@ -1,0 +1,62 @@
+//! When the leader changes, and when it does not.
+
+use std::time::{Duration, Instant};
+
+use crate::bench::{Bench, run};
+
+/// So long that a busy machine does not blur the difference between no pause, one lease and the election timeout.
+const LEASE: Duration = Duration::from_secs(2);
+
+/// A wait for a timer would be part of each attempt; a stall of the machine is not.
+const ATTEMPTS_MAX: usize = 8;
+
+#[test]
+fn transfer_does_not_wait_for_the_lease_nor_failover_for_the_election_timeout() {
+    run(async {
+        let (mut transfer_min, mut failover_min) = (Duration::MAX, Duration::MAX);
+        for _ in 0..ATTEMPTS_MAX {
+            let (transfer, failover) = transfer_and_fail_over().await;
+            (transfer_min, failover_min) = (transfer_min.min(transfer), failover_min.min(failover));
+            if transfer_min < LEASE && failover_min < LEASE * 18 / 10 {
+                return;
+            }
+        }
+        panic!("the fastest transfer took {transfer_min:?}, the fastest failover {failover_min:?}");
+    });
+}
+
+/// Returns the durations of a leadership transfer and of a failover in a new cluster.
+async fn transfer_and_fail_over() -> (Duration, Duration) {
+    let mut bench = Bench::new(3);
+    bench.election_timeout = 2 * LEASE - Duration::from_millis(10)..2 * LEASE;
+    bench.start_all().await;
+    // A leader keeps its office for at least one lease.
+    tokio::time::sleep(LEASE).await;
+    let first = bench.leader().await;
+    let since = Instant::now();
+    bench.node(first).cluster.resign().await;
+    let second = bench.leader().await;
+    let transfer = if second == first { Duration::MAX } else { since.elapsed() };
+
+    bench.kill(bench.settle().await);
+    let since = Instant::now();
+    bench.leader().await;
+    (transfer, since.elapsed())
+}
+
+#[test]
+fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
+    run(async {
+        let mut bench = Bench::new(3);
+        bench.start_all().await;
+        let leader = bench.leader().await;
+        let moved = bench.ids().into_iter().find(|id| *id != leader).unwrap();
+        bench.stop(moved).await;
+        // As a restarted pod whose name still resolves to its previous address.
+        bench.rehouse(moved);
+        bench.start(moved).await;
+        tokio::time::sleep(bench.election_timeout.end + Duration::from_millis(500)).await;
+        let status = bench.node(moved).cluster.status();
+        assert_eq!((status.leader, status.term), (None, bench.node(leader).cluster.status().term));
+    });
+}
