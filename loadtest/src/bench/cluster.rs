@@ -4,13 +4,16 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use serde_json::json;
 
-use super::load::{self, Amount, Taken};
+use super::disk::sync_times;
+use super::load::{self, Amount, Load, Taken};
 use super::report::{Goal, Report, milliseconds, quantile};
 use super::{BenchArguments, Part, fleet};
 use crate::harness::{
-    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, processor_ns, resident_mib, wait_for,
+    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, peak_resident_mib, processor_ns, resident_mib,
+    wait_for,
 };
 use crate::storm::Wait;
 
@@ -33,7 +36,16 @@ const STEADY: Duration = Duration::from_secs(10);
 const FAILOVER_RATE: u64 = 120;
 
 /// Number of killed leaders.
-const KILLS: usize = 2;
+const KILLS: usize = 3;
+
+/// Duration of the load before a fault, in which all agents connect, and after a rolling restart.
+const CALM: Duration = Duration::from_secs(2);
+
+/// Duration of the load after a fault of the leader. Longer failovers are reported as this time.
+const FAILOVER: Duration = Duration::from_secs(6);
+
+/// Alerts per second that leave the CPUs mostly idle.
+const LOW_RATE: u64 = 1_200;
 
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -43,6 +55,11 @@ const FILLING: Duration = Duration::from_secs(90);
 
 /// Metric that counts log writes.
 const LOG_WRITES: &str = "tiercel_aggregator_raft_log_fsync_duration_seconds_count";
+
+/// Metrics of the Raft term, and of alerts that are not in the history.
+const TERM: &str = "tiercel_aggregator_raft_term";
+const HISTORY_QUEUED: &str = "tiercel_aggregator_history_queued_alerts";
+const HISTORY_DROPPED: &str = "tiercel_aggregator_history_dropped_alerts_total";
 
 /// Benchmark on the shared cluster.
 type Measure<'a> = dyn Fn(&mut Stage<'_>) -> anyhow::Result<()> + 'a;
@@ -62,8 +79,15 @@ pub(super) fn measure(
     wants: &impl Fn(Part) -> bool,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let parts = [Part::Idle, Part::Accept, Part::Failover, Part::Agents, Part::Findings];
-    if !parts.into_iter().any(wants) {
+    let parts: [(Part, &Measure<'_>); 6] = [
+        (Part::Idle, &|stage| stage.idle()),
+        (Part::Accept, &|stage| stage.accept()),
+        (Part::Findings, &|stage| stage.remember(arguments.findings)),
+        (Part::Failover, &|stage| stage.kill_leaders().and_then(|()| stage.freeze_leader())),
+        (Part::Restart, &|stage| stage.restart_all()),
+        (Part::Agents, &|stage| stage.connect(arguments.agents)),
+    ];
+    if !parts.iter().any(|(part, _)| wants(*part)) {
         return Ok(());
     }
     let receiver = WebhookReceiver::start()?;
@@ -78,13 +102,6 @@ pub(super) fn measure(
     let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
     let mut stage = Stage { directory, pki, cluster, report };
-    let parts: [(Part, &Measure<'_>); 5] = [
-        (Part::Idle, &|stage| stage.idle()),
-        (Part::Accept, &|stage| stage.accept()),
-        (Part::Failover, &|stage| stage.fail_over()),
-        (Part::Agents, &|stage| stage.connect(arguments.agents)),
-        (Part::Findings, &|stage| stage.remember(arguments.findings)),
-    ];
     for (part, measure) in parts.into_iter().filter(|(part, _)| wants(*part)) {
         let measured = measure(&mut stage);
         report.outcome(part, measured);
@@ -115,42 +132,99 @@ impl Stage<'_> {
     }
 
     fn accept(&self) -> anyhow::Result<()> {
-        let amount = Amount { alerts: FLOOD_ALERTS, rate: 0, duration: FLOOD };
-        let taken = load::start("flood", &self.cluster, &self.pki, amount)?.finish()?;
-        let rate = taken.per_second();
+        let fsync_ms = milliseconds(quantile(&mut sync_times(self.directory)?, 0.99));
+        let rate = self.flood("flood", FLOOD_ALERTS, FLOOD)?.per_second();
         self.report.result("accepted: distinct alerts of 512 bytes", rate, "/s", Goal::AtLeast(15_000.0));
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate that was measured")]
         let half = (rate / 2.0) as u64;
-        let mut taken = self.steady("half", half)?;
-        let what = |quantile: &str| format!("ack latency at half of that rate, {quantile}");
-        for (name, part) in [("p50", 0.5), ("p99", 0.99)] {
-            self.report.result(&what(name), wait(&mut taken, part), "ms", Goal::None);
+        let goal = Goal::AtMost(5.0 * fsync_ms);
+        self.report.note(&format!("the target of p99 is 5 times that of an fsync on the idle disk, {fsync_ms:.2} ms"));
+        self.steady("half", "half of that rate", half, goal)?;
+        self.steady("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE, Goal::None)
+    }
+
+    /// Sends alerts as fast as possible, and waits until the members have processed them.
+    fn flood(&self, name: &str, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
+        self.wait_ready()?;
+        let (term, dropped) = (self.highest(TERM)?, self.highest(HISTORY_DROPPED)?);
+        let taken = load::start(name, &self.cluster, &self.pki, Amount { alerts, rate: 0, duration })?.finish()?;
+        sleep(CALM);
+        wait_for("the history to be written", TIME_LIMIT, || (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(()))?;
+        for (what, metric, before) in
+            [("elections", TERM, term), ("alerts dropped by the history", HISTORY_DROPPED, dropped)]
+        {
+            let what = format!("full load for {} s: {what}", taken.duration.as_secs());
+            self.report.result(&what, (self.highest(metric)? - before) as f64, "", Goal::AtMost(0.0));
         }
+        Ok(taken)
+    }
+
+    /// Measures the latency of acks and of log writes at a constant rate.
+    fn steady(&self, name: &str, what: &str, rate: u64, p99_goal: Goal) -> anyhow::Result<()> {
+        let amount = Amount { alerts: rate * STEADY.as_secs(), rate, duration: STEADY * 2 };
+        let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
+        for (name, part, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
+            self.report.result(&format!("ack latency at {what}, {name}"), latency_ms(&taken.waits, part), "ms", goal);
+        }
+        let health = self.cluster.get(0, "/api/v1/cluster/doctor")?;
+        let write_us = health["nodes"][0]["log_write_p99_us"].as_f64().context("the node reports no log writes")?;
+        self.report.result("last 1024 log writes of a member, with fsync, p99", write_us / 1e3, "ms", Goal::None);
         Ok(())
     }
 
-    fn steady(&self, name: &str, rate: u64) -> anyhow::Result<Taken> {
-        let amount = Amount { alerts: rate * STEADY.as_secs(), rate, duration: STEADY * 2 };
-        load::start(name, &self.cluster, &self.pki, amount)?.finish()
+    /// Starts a light load that runs until it is stopped. Also returns the position of the leader.
+    fn before_fault(&self, name: &str) -> anyhow::Result<(Load, usize)> {
+        self.wait_ready()?;
+        let amount = Amount { alerts: FLOOD_ALERTS, rate: FAILOVER_RATE, duration: Duration::MAX };
+        let load = load::start(name, &self.cluster, &self.pki, amount)?;
+        sleep(CALM);
+        Ok((load, self.cluster.wait_for_leader(TIME_LIMIT)?))
     }
 
-    fn fail_over(&mut self) -> anyhow::Result<()> {
+    fn kill_leaders(&mut self) -> anyhow::Result<()> {
         let mut longest = Duration::ZERO;
         for kill in ('a'..).take(KILLS) {
-            self.wait_ready()?;
-            let amount = Amount { alerts: FAILOVER_RATE * STEADY.as_secs(), rate: FAILOVER_RATE, duration: TIME_LIMIT };
-            let load = load::start(&format!("failover-{kill}"), &self.cluster, &self.pki, amount)?;
-            sleep((STEADY / 4).saturating_sub(load.started_at().elapsed()));
-            let leader = self.cluster.wait_for_leader(TIME_LIMIT)?;
+            let (load, leader) = self.before_fault(&format!("failover-{kill}"))?;
             self.cluster.node_mut(leader).kill()?;
-            let taken = load.finish()?;
+            sleep(FAILOVER);
+            longest = longest.max(load.stop()?.longest_wait());
             self.cluster.node_mut(leader).restart()?;
-            let (acked, sent) = (taken.acked, amount.alerts);
-            anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
-            longest = longest.max(taken.longest_gap);
         }
-        let what = format!("leader killed {KILLS} times: longest time without an ack");
-        self.report.result(&what, longest.as_secs_f64(), "s", Goal::AtMost(4.0));
+        let what = format!("leader killed {KILLS} times: longest wait for an ack");
+        self.report.result(&what, longest.as_secs_f64(), "s", Goal::AtMost(2.0));
+        Ok(())
+    }
+
+    /// A frozen leader closes no connection, like a host without power. Its own agents wait for their timeout.
+    fn freeze_leader(&self) -> anyhow::Result<()> {
+        let (load, leader) = self.before_fault("frozen")?;
+        let daemon = self.cluster.node(leader).daemon();
+        daemon.pause()?;
+        let frozen_at = load.started_at().elapsed();
+        sleep(FAILOVER);
+        let taken = load.stop();
+        daemon.resume()?;
+        let elapsed = taken?.first_ack_after(frozen_at).map_or(FAILOVER, |acked_at| acked_at - frozen_at);
+        self.report.result(
+            "leader frozen: time until the first new ack",
+            elapsed.as_secs_f64(),
+            "s",
+            Goal::AtMost(2.0),
+        );
+        Ok(())
+    }
+
+    /// Restarts each member as soon as the previous one is ready. The leader is the first, so it changes at least twice.
+    fn restart_all(&mut self) -> anyhow::Result<()> {
+        let (load, leader) = self.before_fault("restart")?;
+        for position in self.positions().cycle().skip(leader).take(self.cluster.len()) {
+            self.cluster.node_mut(position).terminate()?;
+            self.cluster.node_mut(position).restart()?;
+            self.wait_ready()?;
+        }
+        sleep(CALM);
+        let longest = load.stop()?.longest_wait().as_secs_f64();
+        self.report.result("rolling restart of all members: longest wait for an ack", longest, "s", Goal::AtMost(1.0));
         Ok(())
     }
 
@@ -174,16 +248,20 @@ impl Stage<'_> {
         self.wait_ready()?;
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
-        let amount = Amount { alerts: missing.next_multiple_of(6) + 6, rate: 0, duration: FILLING };
-        let taken = load::start("fill", &self.cluster, &self.pki, amount)?.finish()?;
+        let taken = self.flood("fill", missing.next_multiple_of(6) + 6, FILLING)?;
         let evicted = metric_sum(&self.cluster.metrics(0)?, "tiercel_aggregator_findings_evicted_total");
         let findings = known + taken.acked - evicted;
         self.report.note(&format!("{findings} findings stored, {evicted} evicted"));
 
         self.snapshot()?;
+        let largest = |mib: fn(u32) -> anyhow::Result<f64>| {
+            self.positions().try_fold(0.0, |most, position| anyhow::Ok(mib(self.pid(position))?.max(most)))
+        };
+        let what = "memory of the largest member with these findings";
+        self.report.result(what, largest(resident_mib)?, "MiB", Goal::AtMost(600.0));
+        self.report.result("highest memory of a member so far", largest(peak_resident_mib)?, "MiB", Goal::None);
 
         let follower = self.positions().find(|position| self.cluster.leader() != Some(*position)).unwrap_or(0);
-        self.report.result("memory with these findings", resident_mib(self.pid(follower))?, "MiB", Goal::None);
         self.cluster.node_mut(follower).kill()?;
         let started_at = Instant::now();
         self.cluster.node_mut(follower).restart()?;
@@ -208,11 +286,16 @@ impl Stage<'_> {
         let (during, others): (Vec<Wait>, Vec<Wait>) =
             taken.waits.into_iter().partition(|wait| wait.acked_at >= from && wait.acked_at - wait.latency <= to);
         for (what, waits) in [("during the snapshot", during), ("otherwise", others)] {
-            let mut waits: Vec<Duration> = waits.iter().map(|wait| wait.latency).collect();
             let what = format!("ack latency at {rate} alerts/s {what}, p99");
-            self.report.result(&what, milliseconds(quantile(&mut waits, 0.99)), "ms", Goal::None);
+            self.report.result(&what, latency_ms(&waits, 0.99), "ms", Goal::None);
         }
         Ok(())
+    }
+
+    /// Returns the highest value of a metric among the members.
+    fn highest(&self, metric: &str) -> anyhow::Result<u64> {
+        self.positions()
+            .try_fold(0, |most, position| Ok(metric_sum(&self.cluster.metrics(position)?, metric).max(most)))
     }
 
     fn counter(&self, name: &str) -> anyhow::Result<u64> {
@@ -233,7 +316,7 @@ impl Stage<'_> {
     }
 }
 
-fn wait(taken: &mut Taken, part: f64) -> f64 {
-    let mut waits: Vec<Duration> = taken.waits.iter().map(|wait| wait.latency).collect();
+fn latency_ms(waits: &[Wait], part: f64) -> f64 {
+    let mut waits: Vec<Duration> = waits.iter().map(|wait| wait.latency).collect();
     milliseconds(quantile(&mut waits, part))
 }

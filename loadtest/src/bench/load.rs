@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use tiercel_proto::envelope::SpoolId;
 use tiercel_proto::mtls::Role;
+use tokio::sync::watch;
 
 use crate::harness::{Cluster, Pki};
 use crate::storm::{Counters, Storm, Traffic, Wait};
@@ -43,6 +44,7 @@ pub(super) struct Amount {
 pub(super) struct Load {
     agents: Vec<JoinHandle<(Counters, Vec<Wait>)>>,
     started_at: Instant,
+    stop: watch::Sender<()>,
 }
 
 /// Result of a load.
@@ -72,6 +74,7 @@ pub(super) fn start_from(
     let names: Vec<String> = (1..=agents).map(|number| format!("{name}-{number}")).collect();
     let certificates = names.iter().map(|name| pki.issue(Role::Agent, name)).collect::<anyhow::Result<Vec<_>>>()?;
     let started_at = Instant::now();
+    let stop = watch::Sender::new(());
     let senders = (0..).zip(names.into_iter().zip(certificates)).map(|(number, (name, tls))| {
         let alerts = amount.alerts / agents as u64;
         let rate = amount.rate / agents as u64;
@@ -86,10 +89,12 @@ pub(super) fn start_from(
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
-        let run = move || runtime.block_on(storm.run_timed(amount.duration, |_| {}));
+        let mut stopped = stop.subscribe();
+        let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
+        let run = move || runtime.block_on(storm.run_until(end, |_| {}));
         std::thread::Builder::new().name(name).spawn(run).context("failed to start an agent")
     });
-    Ok(Load { agents: senders.collect::<anyhow::Result<_>>()?, started_at })
+    Ok(Load { agents: senders.collect::<anyhow::Result<_>>()?, started_at, stop })
 }
 
 impl Load {
@@ -98,14 +103,27 @@ impl Load {
         self.started_at
     }
 
+    /// Ends the load. The time since the last ack of each agent counts as a gap.
+    pub(super) fn stop(self) -> anyhow::Result<Taken> {
+        let stopped_at = self.started_at.elapsed();
+        self.stop.send_replace(());
+        self.collect(stopped_at)
+    }
+
     /// Waits until all agents have finished.
     pub(super) fn finish(self) -> anyhow::Result<Taken> {
+        self.collect(Duration::ZERO)
+    }
+
+    fn collect(self, acks_expected_until: Duration) -> anyhow::Result<Taken> {
         let mut taken = Taken { acked: 0, duration: Duration::ZERO, waits: Vec::new(), longest_gap: Duration::ZERO };
         for agent in self.agents {
             let (sums, waits) = agent.join().map_err(|_| anyhow::anyhow!("an agent panicked"))?;
             taken.acked += sums.acked;
-            taken.duration = taken.duration.max(Duration::from_millis(sums.elapsed_ms));
-            taken.longest_gap = taken.longest_gap.max(Duration::from_millis(sums.longest_gap_ms));
+            let last_ack = Duration::from_millis(sums.elapsed_ms);
+            let gap = Duration::from_millis(sums.longest_gap_ms).max(acks_expected_until.saturating_sub(last_ack));
+            taken.duration = taken.duration.max(last_ack);
+            taken.longest_gap = taken.longest_gap.max(gap);
             taken.waits.extend(waits);
         }
         Ok(taken)
@@ -113,6 +131,16 @@ impl Load {
 }
 
 impl Taken {
+    /// Returns the longest time that an agent waited for an ack.
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.waits.iter().map(|wait| wait.latency).fold(self.longest_gap, Duration::max)
+    }
+
+    /// Returns when the first of the batches that were due after this time was acked.
+    pub(super) fn first_ack_after(&self, time: Duration) -> Option<Duration> {
+        self.waits.iter().filter(|wait| wait.acked_at - wait.latency > time).map(|wait| wait.acked_at).min()
+    }
+
     pub(super) fn per_second(&self) -> f64 {
         self.acked as f64 / self.duration.as_secs_f64()
     }

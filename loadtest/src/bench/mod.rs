@@ -53,11 +53,13 @@ pub enum Part {
     Idle,
     /// Accepted alerts per second, and latency of acks at half of that rate.
     Accept,
-    /// Time from the kill of a leader to the next ack.
+    /// Time until the next ack after the leader is killed or frozen.
     Failover,
+    /// Longest wait for an ack while all members are restarted, one after the other.
+    Restart,
     /// Memory of a node with many connected agents.
     Agents,
-    /// Snapshot and restart times with many findings.
+    /// Memory, snapshot and restart times with many findings.
     Findings,
     /// Delivery rate after an outage of a receiver.
     Outage,

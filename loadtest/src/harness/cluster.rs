@@ -344,6 +344,14 @@ impl Node {
         self.daemon.kill()
     }
 
+    /// Sends SIGTERM and waits for the exit.
+    ///
+    /// # Errors
+    /// Fails if the process does not exit in time.
+    pub fn terminate(&mut self) -> anyhow::Result<()> {
+        self.daemon.terminate().map(drop)
+    }
+
     /// Restarts the node with its configuration and data.
     ///
     /// # Errors

@@ -43,7 +43,7 @@ pub use network::Network;
 pub use pki::Pki;
 pub use postgresql::Postgresql;
 pub use requirements::{KernelLock, default_rules, missing_kernel_support, official_rules, skip};
-pub use resource_usage::{processor_ns, resident_mib};
+pub use resource_usage::{peak_resident_mib, processor_ns, resident_mib};
 pub use scope::Scope;
 pub use scratch::Scratch;
 pub use static_program::StaticProgram;

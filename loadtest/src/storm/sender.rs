@@ -139,14 +139,17 @@ impl Storm {
 
     /// Sends until all alerts are acked or `timeout` has passed, and returns the counters.
     pub async fn run(self, timeout: Duration, announce: impl Fn(u64)) -> Counters {
-        self.run_timed(timeout, announce).await.0
+        self.run_until(tokio::time::sleep(timeout), announce).await.0
     }
 
-    /// Like [`Storm::run`]; also returns the ack latencies.
-    pub async fn run_timed(mut self, timeout: Duration, announce: impl Fn(u64)) -> (Counters, Vec<Wait>) {
+    /// Like [`Storm::run`], but ends with `stop`; also returns the ack latencies.
+    pub async fn run_until(mut self, stop: impl Future, announce: impl Fn(u64)) -> (Counters, Vec<Wait>) {
         self.started = Instant::now();
         // The counters show how many alerts are not acked.
-        tokio::time::timeout(timeout, self.send_everything(&announce)).await.ok();
+        tokio::select! {
+            () = self.send_everything(&announce) => {}
+            _ = stop => {}
+        }
         announce(self.send_window.acked());
         let sums = self.send_window.counters(self.spool.to_string(), self.connections.saturating_sub(1), self.retries);
         (sums, self.waits)
