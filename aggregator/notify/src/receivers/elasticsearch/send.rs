@@ -31,6 +31,10 @@ const BUSY_PAUSE: Duration = Duration::from_millis(500);
 /// Types for `output_fields` in Elasticsearch and OpenSearch. Each rejects a template with the type of the other.
 const OBJECT_TYPES: [&str; 2] = ["flattened", "flat_object"];
 
+/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes of a term of Lucene. An
+/// attacker could keep alerts out of the archive with a long command line.
+const FIELD_BYTES_MAX: usize = 30_000;
+
 /// Stores alerts with the bulk API.
 #[derive(Debug)]
 pub(super) struct ElasticsearchArchive {
@@ -98,15 +102,25 @@ impl ElasticsearchArchive {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
         let action = json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
         // Kibana and data streams expect this name.
-        let document = document::render_archived(&with_short_fields(alert)).replacen(
-            '{',
-            &format!("{{\"@timestamp\":\"{time}\","),
-            1,
-        );
+        let document = document::render_archived(alert).replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
         format!("{action}\n{document}\n")
     }
 
+    /// Stores alerts. Those that are rejected and have long fields are sent again with shorter ones.
     async fn store(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
+        let mut rejected = self.store_unchanged(alerts).await?;
+        let mut shortened = Vec::new();
+        for alert in alerts.iter().filter(|it| it.alert.fields.iter().any(|(_, value)| is_long(value))) {
+            let alert_id = alert.alert_id.to_string();
+            shortened.extend(rejected.extract_if(.., |it| it.alert_id == alert_id).map(|_| with_short_fields(alert)));
+        }
+        if !shortened.is_empty() {
+            rejected.extend(self.store_unchanged(&shortened).await?);
+        }
+        Ok(rejected)
+    }
+
+    async fn store_unchanged(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let template = self.template.get_or_try_init(|| self.create_template()).await;
         template.map_err(|error| {
             DeliveryError::retryable(false, anyhow::Error::new(error).context("failed to create the index template"))
@@ -207,17 +221,19 @@ impl fmt::Display for ItemError {
     }
 }
 
-/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes of a term of Lucene. An
-/// attacker could keep alerts out of the archive with a long command line.
+fn is_long(value: &FieldValue) -> bool {
+    matches!(value, FieldValue::Text(text) if text.len() > FIELD_BYTES_MAX)
+        || matches!(value, FieldValue::List(items) if items.iter().any(is_long))
+}
+
 fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
     fn shorten(value: &mut FieldValue) {
-        const BYTES_MAX: usize = 30_000;
         if let FieldValue::List(items) = value {
             items.iter_mut().for_each(shorten);
         } else if let FieldValue::Text(text) = value
-            && text.len() > BYTES_MAX
+            && text.len() > FIELD_BYTES_MAX
         {
-            *text = format!("{}…", &text[..text.floor_char_boundary(BYTES_MAX)]).into();
+            *text = format!("{}…", &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]).into();
         }
     }
     let mut archived = archived.clone();

@@ -211,5 +211,7 @@ async fn opensearch_stores_each_alert_once() {
         testing::get(format!("{url}/{name}/_refresh")).await.unwrap();
         let found = testing::get(format!("{url}/{name}/_count?q=output_fields.container.image.tag:v1")).await.unwrap();
         assert!(found.starts_with(r#"{"count":3,"#), "{name}: {found}");
+        let stored = testing::get(format!("{url}/{name}/_search")).await.unwrap();
+        assert!(stored.contains("x…"), "{name}: OpenSearch has accepted the long value");
     }
 }

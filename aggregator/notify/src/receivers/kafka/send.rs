@@ -123,6 +123,9 @@ impl Kafka {
 /// Removes the messages that are at the end of the partition already. The idempotent producer of Kafka cannot do this,
 /// because the next leader is another producer.
 async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
+    if messages.is_empty() {
+        return;
+    }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
         // The user may not read the topic, or another producer uses an unknown compression. A duplicate is better than a loss.
