@@ -5,19 +5,16 @@ use std::path::Path;
 use std::thread;
 
 use jiff::tz::TimeZone;
-use tiercel_detection::{Alert, OutputContext, RuleSet, TimeFormat};
+use tiercel_detection::{Alert, Engine, OutputContext, RuleSet, TimeFormat};
 
 use crate::capture::Progress;
 use crate::capture::scap::{CapturedEvent, Reader};
-use crate::detect::{Detector, EnginePool};
+use crate::detect::Detector;
 use crate::enrich::scap::CaptureState;
 use crate::input::Input;
 
 /// Batches of a `.tcap` file that exist at the same time. The reader waits when all of them are filled.
 const BATCHES: usize = 8;
-
-/// Events of a `.scap` file that are evaluated before their alerts are passed on.
-const BATCH_EVENTS: u64 = 4096;
 
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,8 +25,8 @@ pub struct Replayed {
     pub dropped: u64,
 }
 
-/// Evaluates a `.tcap` or `.scap` file on this number of threads, and passes the alerts to `output` in the order of their
-/// events.
+/// Evaluates a `.tcap` or `.scap` file on at most this number of threads, and passes the alerts to `output` in the
+/// order of their events.
 ///
 /// # Errors
 /// If `output` fails, or the file is damaged. The alerts before the damage in a `.scap` file are passed first.
@@ -39,18 +36,14 @@ pub fn replay(
     threads: NonZeroUsize,
     mut output: impl FnMut(Alert) -> anyhow::Result<()>,
 ) -> anyhow::Result<Replayed> {
-    if Reader::is_capture(path)? {
-        scap(path, rules, threads, &mut output)
-    } else {
-        tcap(path, rules, threads, &mut output)
-    }
+    if Reader::is_capture(path)? { scap(path, rules, &mut output) } else { tcap(path, rules, threads, &mut output) }
 }
 
 type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
 
 fn tcap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) -> anyhow::Result<Replayed> {
     let Input { mut source, enricher, context, .. } = Input::recording(path)?;
-    let mut detector = Detector::with_threads(enricher, rules, context, threads);
+    let mut detector = Detector::new(enricher, rules, context);
     let read = |batch: &mut Vec<_>| {
         batch.clear();
         Ok(source.next_batch(batch)?.progress != Progress::Finished)
@@ -59,8 +52,8 @@ fn tcap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) 
     Ok(Replayed { events: detector.counters().received, dropped: source.drops().dropped() })
 }
 
-/// Reads on the calling thread: passing an event to another core costs as much as decoding it.
-fn scap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) -> anyhow::Result<Replayed> {
+/// Uses one thread: passing an event to another core costs as much as decoding or evaluating it.
+fn scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Replayed> {
     let (mut reader, metadata) = Reader::open(path)?;
     let mut state = CaptureState::new(&metadata);
     state.set_rules(&rules);
@@ -69,29 +62,18 @@ fn scap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) 
         time_zone: TimeZone::system(),
         time_format: TimeFormat::default(),
     };
-    let mut engines = EnginePool::new(rules, context, threads);
-    let mut events = 0;
+    let mut engine = Engine::new(rules, context);
     let mut captured = CapturedEvent::default();
-    let mut flush = |engines: &mut EnginePool| {
-        let mut alerts = Vec::new();
-        engines.finish(&mut alerts);
-        alerts.into_iter().try_for_each(&mut *output)
-    };
-    loop {
-        let has_more = reader.read_event(&mut captured);
-        if !matches!(has_more, Ok(true)) {
-            flush(&mut engines)?;
-            has_more?;
-            return Ok(Replayed { events, dropped: 0 });
-        }
-        if let Some(event) = state.handle(&captured) {
-            engines.evaluate(event);
-        }
+    let mut alerts = Vec::new();
+    let mut events = 0;
+    while reader.read_event(&mut captured)? {
         events += 1;
-        if events.is_multiple_of(BATCH_EVENTS) {
-            flush(&mut engines)?;
+        if let Some(event) = &state.handle(&captured) {
+            engine.evaluate(event, &mut alerts);
+            alerts.drain(..).try_for_each(&mut *output)?;
         }
     }
+    Ok(Replayed { events, dropped: 0 })
 }
 
 /// Calls `read` and then `evaluate` for each batch, until `read` returns false or one of them fails. With several threads,
