@@ -81,9 +81,10 @@ outputs:
 #       client_ca_file: /etc/kubernetes/pki/ca.crt    # accept only clients with a certificate of this CA
 #   file: /var/log/kubernetes/audit.log
 
-# Detection of access to the agent. `false` disables the check of system calls, which finds debuggers and access to the
-# agent's memory, file descriptors and BPF programs, and saves its cost if no rule needs system calls.
-self_protection: {syscalls: true}
+# Detection of access to the agent. `syscalls: false` disables the check of system calls, which finds debuggers and access to
+# the agent's memory, file descriptors and BPF programs, and saves its cost if no rule needs system calls.
+# `enforce: true` also denies accesses; stop the service before you change its files or upgrade it.
+self_protection: {syscalls: true, enforce: false}
 
 webserver:
   listen: 127.0.0.1:8765            # /healthz /readyz /versions /metrics

@@ -69,6 +69,8 @@ pub const TAMPER_DESCRIPTOR: u32 = 4;
 pub const TAMPER_PROC_FILE: u32 = 5;
 /// [`TamperEvent::action`]: bpf(2) on a program, map or link of the agent.
 pub const TAMPER_BPF: u32 = 6;
+/// [`TamperEvent::action`]: a change of a file of the agent was denied.
+pub const TAMPER_FILE: u32 = 7;
 
 /// [`OwnObject::kind`]: a thread.
 pub const OWN_THREAD: u32 = 1;
@@ -78,6 +80,8 @@ pub const OWN_PROGRAM: u32 = 2;
 pub const OWN_MAP: u32 = 3;
 /// [`OwnObject::kind`]: a link, which keeps a program attached.
 pub const OWN_LINK: u32 = 4;
+/// [`OwnObject::kind`]: the parent process, which may stop the agent.
+pub const OWN_PARENT: u32 = 5;
 
 /// Index of the counter of events for which the ring buffer had no space.
 pub const UNREPORTED_DROPPED: u32 = 0;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
-use tiercel_loadtest::attacks::agent::{self as attacks, ACCESSED, SIGNAL};
+use tiercel_loadtest::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
 use tiercel_loadtest::harness::{
     Agent, AgentSetup, KernelLock, Pki, Scratch, free_address, missing_kernel_support, run_bounded, skip, wait_for,
 };
@@ -282,4 +282,62 @@ fn output_program_has_the_initial_privileges() {
     let own = std::fs::read_to_string("/proc/self/status").unwrap();
     let effective = |status: &str| status.lines().find(|line| line.starts_with("CapEff:")).map(str::to_owned);
     assert_eq!(effective(&status), effective(&own));
+}
+
+/// (Python expression that must fail, rule, text in the alert).
+const DENIED: &[(&str, &str, &str)] = &[
+    ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
+    ("call(234, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
+    ("call(424, os.pidfd_open(agent), 15, 0, 0)", SIGNAL, "sent SIGTERM"),
+    ("call(101, 0x4206, agent, 0, 0)", ACCESSED, "attached a debugger"),
+    ("open(f'/proc/{agent}/mem', 'rb')", ACCESSED, "read the memory"),
+    ("call(438, os.pidfd_open(agent), 2, 0)", ACCESSED, "copied file descriptor"),
+    ("max(call(321, 14, words(id), 128) for id in ids('map_id'))", BPF, "opened BPF map"),
+    ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
+    ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
+    ("os.link('rule.yaml', 'link')", FILES, "rule.yaml"),
+    ("os.rename('other', 'agent/agent.yaml')", FILES, "agent.yaml"),
+    ("os.remove('agent/agent.yaml')", FILES, "agent.yaml"),
+    ("os.rename('agent/spool', 'agent/moved')", FILES, "spool"),
+    ("os.rmdir('agent/spool')", FILES, "spool"),
+    ("open('agent/spool/new', 'w')", FILES, "spool"),
+    ("open([f'{at}/{it}' for at, _, files in os.walk('agent/spool') for it in files][-1], 'a')", FILES, "spool"),
+];
+
+#[test]
+fn enforcement_denies_accesses_except_by_the_parent() {
+    let test = "enforcement_denies_accesses_except_by_the_parent";
+    let enforce = |config: &mut Value| config["self_protection"] = json!({ "enforce": true });
+    let Some(mut setup) = Setup::with_config(test, enforce) else { return };
+    if setup.agent.metrics().unwrap().contains("tiercel_agent_self_protection_enforced 0") {
+        assert!(std::env::var_os("TIERCEL_TEST_BPF_LSM").is_none(), "{}", setup.agent.daemon().log_tail());
+        setup.python("open(f'/proc/{agent}/mem', 'rb')");
+        setup.wait_for_alert(ACCESSED, "mem for reading.");
+        return skip(test, "this kernel runs no BPF LSM programs; `make test-kernels` runs the test");
+    }
+    let enter = format!("os.chdir('{}')", setup.scratch.join("").display());
+    setup.python(&format!("{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"));
+    for (access, rule, text) in DENIED {
+        let attacker = setup.python(&format!("{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"));
+        let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;
+        let alert = wait_for(access, ALERT_LIMIT, || setup.alerts().into_iter().find(by_attacker)).unwrap();
+        let output = alert["output"].as_str().unwrap();
+        assert!(
+            alert["rule"] == *rule && output.contains(text) && output.contains("(denied by the kernel)"),
+            "{alert}"
+        );
+    }
+    setup.agent.terminate().unwrap();
+    setup.shell(&format!("rm {}", setup.scratch.join("rule.yaml").display()));
+}
+
+#[test]
+fn memory_is_locked_on_machines_with_swap_space() {
+    let Some(setup) = Setup::new("memory_is_locked_on_machines_with_swap_space") else { return };
+    let is_zero = |file: &str, key| {
+        let text = std::fs::read_to_string(file).unwrap();
+        text.lines().find_map(|line| line.strip_prefix(key)).unwrap().trim() == "0 kB"
+    };
+    wait_for("the start", ALERT_LIMIT, || setup.agent.daemon().log().contains("is ready").then_some(())).unwrap();
+    assert_eq!(is_zero(&format!("/proc/{}/status", setup.pid()), "VmLck:"), is_zero("/proc/meminfo", "SwapTotal:"));
 }

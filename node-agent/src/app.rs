@@ -24,7 +24,7 @@ use crate::kubernetes_audit;
 use crate::metrics::{self, gauge};
 use crate::outputs::Outputs;
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
-use crate::self_protection::{FileWatch, Monitor, MonitorOptions, RuleWriters, privileges, seccomp};
+use crate::self_protection::{FileWatch, Monitor, MonitorOptions, RuleWriters, privileges, protected_paths, seccomp};
 use crate::shutdown::{self, Failure, GRACE_PERIOD, ShutdownReport, ShutdownSignal, Stop};
 use crate::status::{self, Check, PROGRESS_TIMEOUT, Progress, Readiness, Server, Status};
 use crate::uplink::{self, ConnectionState, Fallback, SpoolOptions, UplinkHandle, UplinkMetrics};
@@ -126,7 +126,7 @@ async fn run_stages(
         context: input.context.clone(),
         outputs,
         forwarder,
-        drop_policy: config.capture.event_drops,
+        drop_policy: config.capture.event_drops.clone(),
         failure: supervision.failure.clone(),
         shutdown_report: Arc::clone(&supervision.shutdown_report),
         progress: supervision.heartbeat("detect"),
@@ -153,7 +153,9 @@ async fn run_stages(
     detect.send(subscribers).await.context("detection has stopped")?;
 
     let self_protection = input.self_protection.and_then(|programs| {
-        let options = MonitorOptions { programs, files, rule_writers, state_directory };
+        let file = file.unwrap_or(Path::new(DEFAULT_PATH));
+        let enforce = config.self_protection.enforce.then(|| protected_paths(&config, file));
+        let options = MonitorOptions { programs, files, rule_writers, enforce, state_directory };
         start_self_protection(options, &input.context, &detect, &capture)
     });
     let audit = kubernetes_audit::start(&config.kubernetes_audit, &detect.clone().recipient())?;
@@ -181,6 +183,7 @@ async fn run_stages(
     let server = status::serve(config.webserver_listen, status);
     capture::release_free();
     capture::release_startup_code();
+    capture::prevent_swapping();
     status::publish_identity(&config.node_name, input.engine_name, input.boot_ns);
     info!(node = config.node_name, source = input.engine_name, took = ?started.elapsed(), "agent is ready");
 

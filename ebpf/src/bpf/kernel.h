@@ -607,6 +607,13 @@ static __always_inline void read_kernel(void *target, u32 size, const void *addr
 #define read_kernel bpf_probe_read_kernel
 #endif
 
+static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
+{
+	if (bpf_core_field_exists(struct dentry___named_union, d_u))
+		return (void *)alias - bpf_core_field_offset(struct dentry___named_union, d_u.d_alias);
+	return (void *)alias - bpf_core_field_offset(struct dentry, d_alias);
+}
+
 /* Order of `enum pid_type`, unchanged since 4.19. */
 #define PIDTYPE_PGID 2
 #define PIDTYPE_SID 3

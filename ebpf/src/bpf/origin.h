@@ -19,13 +19,6 @@ static __always_inline struct vfsmount *root_mount(void)
 	return BPF_CORE_READ(current_task(), fs, root.mnt);
 }
 
-static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
-{
-	if (bpf_core_field_exists(struct dentry___named_union, d_u))
-		return (void *)alias - bpf_core_field_offset(struct dentry___named_union, d_u.d_alias);
-	return (void *)alias - bpf_core_field_offset(struct dentry, d_alias);
-}
-
 /* Returns the dentry of a file that was cached first, other than `except`. A link is newer than its source. */
 __noinline u64 oldest_name(u64 inode_address, u64 except)
 {

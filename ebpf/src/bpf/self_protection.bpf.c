@@ -53,7 +53,7 @@ struct {
 	__type(value, u64);
 } event_rates SEC(".maps");
 
-/* Threads, programs, maps and links of the agent. */
+/* Parent, threads, programs, maps and links of the agent. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 4096);
@@ -86,7 +86,7 @@ struct {
 	__type(value, struct tamper_event);
 } last_signal SEC(".maps");
 
-/* Buffer for an event that is too large for the stack. */
+/* Buffer for an event, which would take more than half of the stack. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);
@@ -130,19 +130,23 @@ static __always_inline void describe_current(struct actor *out)
 	describe_arguments(out, task);
 }
 
-static __always_inline struct tamper_event *start_event(u32 action, u32 detail, s64 result)
+static __always_inline void fill_event(struct tamper_event *event, u32 action, u32 detail, s64 result)
 {
-	u32 zero = 0;
-	struct tamper_event *event = bpf_map_lookup_elem(&event_buffers, &zero);
-
-	if (!event)
-		return NULL;
 	__builtin_memset(event, 0, sizeof(*event));
 	event->boot_ns = bpf_ktime_get_boot_ns();
 	event->action = action;
 	event->detail = detail;
 	event->result = result;
 	describe_current(&event->actor);
+}
+
+static __always_inline struct tamper_event *start_event(u32 action, u32 detail, s64 result)
+{
+	u32 zero = 0;
+	struct tamper_event *event = bpf_map_lookup_elem(&event_buffers, &zero);
+
+	if (event)
+		fill_event(event, action, detail, result);
 	return event;
 }
 
@@ -557,5 +561,7 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 		return 0;
 	}
 }
+
+#include "enforcement.h"
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -21,6 +21,8 @@ enum tamper_action {
 	TAMPER_PROC_FILE = 5,
 	/* `detail` is the command, `object` the ID and `kind` the type of the object. */
 	TAMPER_BPF = 6,
+	/* A denied change of a file: `object` is the agent's descriptor of it, or of its directory. */
+	TAMPER_FILE = 7,
 };
 
 /* What the ID of an `own_object` refers to. */
@@ -29,6 +31,7 @@ enum own_kind {
 	OWN_PROGRAM = 2,
 	OWN_MAP = 3,
 	OWN_LINK = 4,
+	OWN_PARENT = 5,
 };
 
 struct own_object {

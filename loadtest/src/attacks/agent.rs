@@ -15,7 +15,8 @@ const ALERT_LIMIT: Duration = Duration::from_secs(20);
 pub const SIGNAL: &str = "Tiercel internal: signal sent to agent";
 /// The alert about an access to the process.
 pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
-const BPF: &str = "Tiercel internal: agent BPF objects accessed";
+/// The alert about an access to a BPF object.
+pub const BPF: &str = "Tiercel internal: agent BPF objects accessed";
 
 /// Python functions for system calls; `agent` is the process ID, `ids(key)` returns IDs of its kernel objects.
 const PRELUDE: &str = r"

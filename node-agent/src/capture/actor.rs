@@ -60,10 +60,6 @@ pub struct VerifyHooks;
 #[rtype(result = "()")]
 pub struct StopCapture;
 
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-struct Drain;
-
 /// A ring buffer has its first record, or has reached its wake-up threshold.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -82,7 +78,7 @@ pub struct CaptureActor {
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     finished: bool,
-    /// The next [`Drain`].
+    /// The next turn.
     timer: Option<SpawnHandle>,
 }
 
@@ -198,6 +194,14 @@ impl CaptureActor {
         None
     }
 
+    fn drain(&mut self, ctx: &mut Context<Self>) {
+        if self.finished && self.pending.is_none() {
+            return;
+        }
+        let next = if self.finished { (!self.send_pending()).then_some(RETRY) } else { self.turn() };
+        self.schedule(next, ctx);
+    }
+
     /// Replaces the next turn by one after this delay; `None` continues immediately.
     fn schedule(&mut self, delay: Option<Duration>, ctx: &mut Context<Self>) {
         let wait = async move {
@@ -208,7 +212,7 @@ impl CaptureActor {
         };
         let timer = ctx.spawn(wait.into_actor(self).map(|(), actor, ctx| {
             actor.timer = None;
-            Handler::handle(actor, Drain, ctx);
+            actor.drain(ctx);
         }));
         if let Some(previous) = self.timer.replace(timer) {
             ctx.cancel_future(previous);
@@ -262,19 +266,7 @@ impl Actor for CaptureActor {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
         self.watch_ring_buffers(ctx);
-        ctx.notify(Drain);
-    }
-}
-
-impl Handler<Drain> for CaptureActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Drain, ctx: &mut Self::Context) {
-        if self.finished && self.pending.is_none() {
-            return;
-        }
-        let next = if self.finished { (!self.send_pending()).then_some(RETRY) } else { self.turn() };
-        self.schedule(next, ctx);
+        self.drain(ctx);
     }
 }
 

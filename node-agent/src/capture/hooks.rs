@@ -8,6 +8,7 @@ use aya::programs::raw_trace_point::RawTracePointLinkId;
 use aya::programs::tp_btf::BtfTracePointLinkId;
 use aya::programs::{BtfTracePoint, ProgramError, RawTracePoint};
 use aya::{Btf, Ebpf};
+use aya_obj::btf::BtfKind;
 use sha2::{Digest, Sha256};
 
 use super::syscall::{Call, call_of};
@@ -190,6 +191,11 @@ impl Slot {
         let for_self_protection = || self.has_self_protection.then(|| "self-protection".to_owned());
         self.program.need.reason(calls).or_else(for_self_protection)
     }
+
+    /// Returns whether the hook is needed and has not been tried yet.
+    fn is_pending(&self, calls: &RequiredSyscalls) -> bool {
+        self.link.is_none() && self.reason(calls).is_some()
+    }
 }
 
 /// The loaded object and its attachments. Dropping it detaches all programs.
@@ -221,7 +227,7 @@ impl Hooks {
             self.load_needed(calls, btf);
         }
         for slot in &mut self.slots {
-            if slot.link.is_none() && slot.reason(calls).is_some() {
+            if slot.is_pending(calls) {
                 slot.link = Some(attach(&mut self.object, slot.program, self.attachment, btf));
             }
         }
@@ -229,7 +235,7 @@ impl Hooks {
 
     /// Lets the kernel verify the typed programs in parallel. One that fails is loaded again when it is attached.
     fn load_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
-        let needed = self.slots.iter().filter(|slot| slot.link.is_none() && slot.reason(calls).is_some());
+        let needed = self.slots.iter().filter(|slot| slot.is_pending(calls));
         let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
         std::thread::scope(|scope| {
             for (name, code) in self.object.programs_mut() {
@@ -243,7 +249,18 @@ impl Hooks {
 
     /// Returns whether a needed hook is not attached yet.
     pub(super) fn is_incomplete(&self, calls: &RequiredSyscalls) -> bool {
-        self.slots.iter().any(|slot| slot.link.is_none() && slot.reason(calls).is_some())
+        self.slots.iter().any(|slot| slot.is_pending(calls))
+    }
+
+    /// Returns why the first program failed whose tracepoint exists in this kernel.
+    pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
+        let exists =
+            |tracepoint| btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef).is_ok();
+        self.slots.iter().find_map(|slot| {
+            let Some(Link::Failed(reason)) = &slot.link else { return None };
+            let tracepoint = slot.program.tracepoint;
+            (exists(tracepoint) || exists(former_name(tracepoint))).then(|| format!("{tracepoint}: {reason}"))
+        })
     }
 
     /// Detaches the hooks that these system calls do not need.

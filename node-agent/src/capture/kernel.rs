@@ -186,7 +186,7 @@ impl KernelSource {
         let mut loader = Loader::new(aya, &btf, reads);
         let mut object = load_sensor(&mut loader, options)?;
         let mut maps = BpfMaps::take(&mut object)?;
-        let ring_maps = ["critical", "normal", "bulk"].map(|name| (name, object.take_map(name)));
+        let ring_maps = ["critical", "normal", "bulk"].map(|name| (name, bpf_maps::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
         maps.write_syscalls(&syscalls)?;
         if let Scope::ProcessTree(root) = options.scope {
@@ -200,8 +200,10 @@ impl KernelSource {
             (process_iter, options.self_protection.map(|level| SelfProtectionPrograms::load(&mut loader, level)))
         });
         let capabilities = hooks.matrix(&options.syscalls);
-        if loader.has_direct_reads() && (!capabilities.is_complete() || matches!(self_protection, Some(Err(_)))) {
-            return Err(OpenError::DirectReads(reasons(&capabilities)));
+        let has_direct_reads = loader.has_direct_reads();
+        let rejection = hooks.rejection(&btf).or_else(|| Some(self_protection.as_ref()?.as_ref().err()?.to_string()));
+        if let Some(reason) = rejection.filter(|_| has_direct_reads) {
+            return Err(OpenError::DirectReads(reason));
         }
         if capabilities.attached() == 0 {
             return Err(OpenError::NothingAttached(reasons(&capabilities)));
@@ -210,7 +212,6 @@ impl KernelSource {
             // Processes that were created before the fork program was attached.
             maps.add_to_scope(&descendants_of(root))?;
         }
-        let has_direct_reads = loader.has_direct_reads();
         // Before the ring buffers are mapped, to keep the peak of the memory low.
         drop(btf);
         super::release_free();
@@ -384,14 +385,28 @@ fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf,
     Ok(object)
 }
 
-fn map_ring_buffers(maps: [(&'static str, Option<Map>); 3]) -> Result<RingBuffers, BpfMapError> {
-    let [critical, normal, bulk] = maps.map(|(name, map)| {
-        RingBuf::try_from(map.ok_or(BpfMapError { name, source: None })?).map_err(bpf_maps::failed(name))
-    });
+fn map_ring_buffers(maps: [(&'static str, Result<Map, BpfMapError>); 3]) -> Result<RingBuffers, BpfMapError> {
+    let [critical, normal, bulk] = maps.map(|(name, map)| RingBuf::try_from(map?).map_err(bpf_maps::failed(name)));
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
 fn reasons(capabilities: &CapabilityMatrix) -> String {
     let reasons: Vec<String> = capabilities.hooks.iter().map(|hook| format!("{}: {}", hook.name, hook.state)).collect();
     reasons.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The loader ignores unknown names, because the other objects have only some of them.
+    #[test]
+    fn constants_exist_in_the_object() {
+        let constants = Constants::new(&KernelOptions::default(), CgroupScope::default());
+        let short = constants.short.map(|(name, _)| (name, ([0; 4].as_slice(), true)));
+        let long = constants.long.map(|(name, _)| (name, ([0; 8].as_slice(), true)));
+        let mut object = aya_obj::Object::parse(tiercel_ebpf::SENSOR.portable()).unwrap();
+        object.patch_map_data(short.into_iter().chain(long).collect()).unwrap();
+        assert!(constants.ring_bytes.iter().all(|(name, _)| object.maps.contains_key(*name)));
+    }
 }

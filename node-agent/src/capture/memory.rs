@@ -2,6 +2,10 @@
 
 use std::ops::Range;
 
+use nix::errno::Errno;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use procfs::{Current as _, Meminfo};
+
 const PAGE_BYTES: usize = 4096;
 /// A record is built in a per-CPU map, whose values the kernel limits to this size.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
@@ -21,6 +25,24 @@ pub(crate) fn release_free() {
 pub(crate) fn release_startup_code() {
     if !cfg!(debug_assertions) {
         unmap(|line| addresses(line.split_once(" r-xp ").filter(|(_, rest)| rest.contains('/'))?.0));
+    }
+}
+
+/// Locks the memory if the machine has swap space, because the TLS library leaves copies of keys on the heap and on
+/// stacks. Not otherwise, because locked memory that is free cannot be returned; and not under a limit, at which
+/// allocations would fail.
+pub(crate) fn prevent_swapping() {
+    if Meminfo::current().is_ok_and(|memory| memory.swap_total == 0) {
+        return;
+    }
+    if !getrlimit(Resource::RLIMIT_MEMLOCK).is_ok_and(|(limit, _)| limit == RLIM_INFINITY) {
+        return tracing::info!("memory is not locked, because RLIMIT_MEMLOCK is limited");
+    }
+    // SAFETY: the call does not change the content of memory.
+    if let Err(error) =
+        Errno::result(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) })
+    {
+        tracing::warn!(%error, "failed to lock the memory, TLS keys can be written to swap space");
     }
 }
 

@@ -7,6 +7,7 @@ mod capability;
 mod cgroups;
 pub mod decode;
 mod drops;
+mod enforcement;
 mod freeze;
 mod hooks;
 mod host_files;
@@ -44,7 +45,7 @@ pub(crate) use host_files::{has_host_pids, host_path, host_root_of, is_in_pod, o
 pub use kernel::{CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError};
 pub use kernel_event::{Class, KernelEvent};
 pub(crate) use kernel_support::raise_locked_memory_limit;
-pub(crate) use memory::{release_free, release_startup_code, unmap_ring_copies};
+pub(crate) use memory::{prevent_swapping, release_free, release_startup_code, unmap_ring_copies};
 pub(crate) use metrics::queued_batches;
 pub use named_files::NamedFile;
 pub(crate) use named_files::{NAMED_PATHS_MAX, named_files, named_files_with_volumes};

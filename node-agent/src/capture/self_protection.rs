@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError, ProgramArray, RingBuf};
 use aya::pin::PinError;
 use aya::programs::{BtfTracePoint, ProgramError};
 use aya::{Ebpf, EbpfError};
-use tiercel_ebpf::self_protection::{Actor, OWN_LINK, OWN_MAP, OWN_PROGRAM, OWN_THREAD, OwnObject, TamperEvent};
+use tiercel_ebpf::self_protection::{
+    Actor, OWN_LINK, OWN_MAP, OWN_PARENT, OWN_PROGRAM, OWN_THREAD, OwnObject, TamperEvent,
+};
 use tracing::debug;
 
+use super::enforcement::{self, EnforcementError};
 use super::loader::Loader;
 use super::map_value::MapValue;
 use super::{BpfObjects, freeze_map, freeze_maps};
@@ -84,7 +87,8 @@ pub(crate) struct SelfProtection {
     own_ids: BTreeSet<(u32, u32)>,
     last_signal: Map,
     /// Keeps the programs attached.
-    _object: Ebpf,
+    object: Ebpf,
+    protected_files: Vec<File>,
     /// The kernel removes the program from the map when the map is no longer open.
     _slot: Option<SelfProtectionSlot>,
 }
@@ -144,11 +148,18 @@ impl SelfProtection {
             executed: HashMap::try_from(take(&mut object, "executed")?)?,
             own_ids: BTreeSet::new(),
             last_signal: take(&mut object, "last_signal")?,
-            _object: object,
+            object,
+            protected_files: Vec::new(),
             _slot: slot,
         };
         protection.update_own_objects(&BpfObjects::read()?)?;
         Ok(protection)
+    }
+
+    /// Denies accesses to the agent, and changes of these files and directories, except by its parent and by init.
+    pub(crate) fn enforce(&mut self, paths: &[PathBuf]) -> Result<(), EnforcementError> {
+        self.protected_files = enforcement::enforce(&mut self.object, paths)?;
+        Ok(())
     }
 
     /// Pins the map with the last signal in the BPF file system, so that the next run of the agent can read it.
@@ -176,7 +187,8 @@ impl SelfProtection {
         let threads = std::fs::read_dir(super::host_proc().join("self/task"))?
             .filter_map(|entry| Some((OWN_THREAD, entry.ok()?.file_name().to_str()?.parse().ok()?)));
         let objects = [
-            objects.programs.iter().map(|id| (OWN_PROGRAM, *id)).collect::<Vec<_>>(),
+            vec![(OWN_PARENT, std::os::unix::process::parent_id())],
+            objects.programs.iter().map(|id| (OWN_PROGRAM, *id)).collect(),
             objects.maps.iter().map(|id| (OWN_MAP, *id)).collect(),
             objects.links.iter().map(|id| (OWN_LINK, *id)).collect(),
         ];

@@ -160,6 +160,8 @@ pub struct SelfProtectionConfig {
     /// Whether a BPF program checks the end of each system call: the only way to detect debuggers, access to the memory and
     /// file descriptors of the agent, and queries for its BPF programs.
     pub syscalls: bool,
+    /// Whether accesses are denied with BPF LSM, and not only reported.
+    pub enforce: bool,
 }
 
 /// Connection to the aggregators.

@@ -341,6 +341,9 @@ pub(super) struct RawSelfProtection {
     /// Check system calls for debuggers, access to the memory and file descriptors of the agent, and queries for its BPF
     /// programs. Default: true.
     pub(super) syscalls: Option<bool>,
+    /// Deny signals, debuggers, and changes of the BPF maps and files of the agent, except by its service manager. Requires
+    /// BPF LSM; not available in containers. Default: false.
+    pub(super) enforce: Option<bool>,
 }
 
 /// Listener for /healthz, /readyz, /versions and /metrics.

@@ -57,7 +57,10 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         containers: containers(raw.containers, api, document),
         uplink,
         outputs: outputs(raw.outputs, document),
-        self_protection: SelfProtectionConfig { syscalls: raw.self_protection.syscalls.unwrap_or(true) },
+        self_protection: SelfProtectionConfig {
+            syscalls: raw.self_protection.syscalls.unwrap_or(true),
+            enforce: raw.self_protection.enforce.unwrap_or(false),
+        },
         webserver_listen: raw
             .webserver
             .listen

@@ -59,10 +59,8 @@ impl FileWatch {
     /// process IDs. Kernels before 5.9 do not report file names, so no file is watched there.
     pub fn open(config: &Config, file: &Path) -> Self {
         let mut directories = Vec::new();
-        let executable = fs::read_link("/proc/self/exe").ok();
-        let files = executable.iter().map(PathBuf::as_path).chain([file]);
-        for path in files.chain(config.rules.files.iter().map(PathBuf::as_path)) {
-            add(&mut directories, path);
+        for path in input_paths(config, file) {
+            add(&mut directories, &path);
         }
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
@@ -98,6 +96,21 @@ impl FileWatch {
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.0.iter().filter(|watched| !watched.directory.is_spool).map(|watched| watched.group.as_fd())
     }
+}
+
+/// Returns the executable, the configuration file, and the files and directories with rules.
+fn input_paths(config: &Config, file: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_link("/proc/self/exe").into_iter().chain([file.to_owned()]).chain(config.rules.files.clone())
+}
+
+/// Returns the existing files and directories that `self_protection.enforce` protects. The files of a rule directory are
+/// listed as well, because they can be links.
+pub fn protected_paths(config: &Config, file: &Path) -> Vec<PathBuf> {
+    let rules = config.rules.files.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
+    let spool = config.uplink.as_ref().map(|uplink| uplink.spool.directory.clone());
+    let paths = input_paths(config, file).chain(rules.filter(|path| path.is_file())).chain(spool);
+    // Not devices: the configuration file can be /dev/null.
+    paths.filter(|path| path.is_file() || path.is_dir()).collect()
 }
 
 /// Adds a file to its directory, or a whole directory.

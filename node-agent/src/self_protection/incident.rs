@@ -7,8 +7,8 @@ use tiercel_detection::alert::FieldValue;
 use tiercel_detection::event::{Text, Timestamp};
 use tiercel_detection::{Alert, OutputContext, Priority};
 use tiercel_ebpf::self_protection::{
-    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_MEMORY, TAMPER_PROC_FILE, TAMPER_SIGNAL,
-    TAMPER_TRACE, TamperEvent,
+    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_MEMORY, TAMPER_PROC_FILE,
+    TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
 };
 
 use super::offending_process::{OffendingProcess, zero_terminated};
@@ -91,6 +91,10 @@ impl TamperAction {
             TAMPER_MEMORY => Self::Memory { writes },
             TAMPER_DESCRIPTOR => Self::Descriptor { number: event.object },
             TAMPER_PROC_FILE => Self::ProcFile { name: zero_terminated(&event.file), writes },
+            TAMPER_FILE => {
+                let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object)).unwrap_or_default();
+                Self::File { path, change: "tried to change", is_spool: false }
+            }
             TAMPER_BPF => {
                 let object = match event.kind {
                     OWN_PROGRAM => "program",

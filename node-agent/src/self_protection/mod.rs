@@ -13,6 +13,6 @@ mod rule_writers;
 mod run_marker;
 pub mod seccomp;
 
-pub use file_watch::FileWatch;
+pub use file_watch::{FileWatch, protected_paths};
 pub use monitor::{Monitor, MonitorOptions};
 pub use rule_writers::RuleWriters;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, OutputContext, Priority};
 use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_REPEATED};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::file_watch::{Change, FileWatch};
 use super::incident::{Incident, TamperAction};
@@ -21,7 +21,7 @@ use crate::clock::boot_ns;
 use crate::detect::RuleWriter;
 use crate::enrich::{Host as _, LinuxHost};
 use crate::internal_alert::{self, number};
-use crate::metrics::counter;
+use crate::metrics::{counter, gauge};
 
 /// The mount point of the BPF file system.
 const BPF_FILE_SYSTEM: &str = "/sys/fs/bpf";
@@ -39,6 +39,8 @@ pub struct MonitorOptions {
     pub files: FileWatch,
     /// Who changes the rule files.
     pub rule_writers: RuleWriters,
+    /// If accesses are denied and not only reported: the files and directories to protect.
+    pub enforce: Option<Vec<PathBuf>>,
     /// The directory for the run marker. Without it, a killed agent is not detected.
     pub state_directory: Option<PathBuf>,
 }
@@ -87,7 +89,20 @@ impl Monitor {
         if let Some(directory) = options.state_directory {
             monitor.create_marker(&directory, now, context);
         }
+        if let Some(paths) = options.enforce {
+            monitor.enforce(&paths);
+        }
         Ok(monitor)
+    }
+
+    fn enforce(&mut self, paths: &[PathBuf]) {
+        let result = self.programs.enforce(paths);
+        gauge("tiercel_agent_self_protection_enforced", "1 if accesses to the agent are denied, 0 if that has failed.")
+            .set(u8::from(result.is_ok()));
+        match result {
+            Ok(()) => info!("self-protection is enforced; stop the agent with its service manager to change its files"),
+            Err(error) => error!(%error, "failed to enforce self-protection, accesses are only reported"),
+        }
     }
 
     /// Writes the run marker. If the previous run was killed, creates an alert about it.

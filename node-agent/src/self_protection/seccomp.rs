@@ -33,7 +33,7 @@ const ALLOWED: &[i64] = &[
     libc::SYS_restart_syscall, libc::SYS_wait4, libc::SYS_waitid,
     // Memory.
     libc::SYS_brk, libc::SYS_mmap, libc::SYS_mremap, libc::SYS_munmap, libc::SYS_mprotect, libc::SYS_madvise,
-    libc::SYS_membarrier,
+    libc::SYS_membarrier, libc::SYS_mlockall,
     // Threads and signals.
     libc::SYS_clone, libc::SYS_clone3, libc::SYS_set_robust_list, libc::SYS_rseq, libc::SYS_prctl,
     libc::SYS_sched_yield, libc::SYS_sched_getaffinity, libc::SYS_exit, libc::SYS_exit_group, libc::SYS_kill,

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+/*
+ * Denies access to the agent with BPF LSM. Part of self_protection.bpf.c; attached only with `self_protection.enforce`.
+ *
+ * These programs can be preempted, so they build their events on the stack. Their links are not pinned: nothing is
+ * denied after the agent has exited.
+ */
+#pragma once
+
+#define EPERM 1
+#define ENOENT 2
+#define ENOSPC 28
+#define EALREADY 114
+
+#define MAY_WRITE 0x02
+#define MAY_ACCESS 0x10
+#define PTRACE_MODE_ATTACH 0x02
+#define PTRACE_MODE_FSCREDS 0x08
+
+/* A command of fcntl that the kernel does not have; see enforcement.rs. */
+#define F_PROTECT 0x7ce1
+/* Levels of a protected directory that are protected with it. */
+#define DEPTH_MAX 4
+
+/*
+ * The agent's descriptor of each protected file, by the address of its inode, which is valid while the descriptor is
+ * open. Inode numbers would not do: they repeat in the subvolumes of btrfs.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 1024);
+	__type(key, u64);
+	__type(value, u32);
+} protected_files SEC(".maps");
+
+static __always_inline bool is_agent_or_manager(void)
+{
+	u32 pid = current_pid();
+
+	return pid == config_own_pid || pid == 1 || is_own(OWN_PARENT, pid);
+}
+
+__noinline int report_denied(u32 action, u32 detail, u32 kind, u32 object)
+{
+	struct tamper_event event;
+
+	fill_event(&event, action, detail, -EPERM);
+	event.kind = kind;
+	event.object = object;
+	report(&event);
+	return 0;
+}
+
+/* Signals of the kernel, such as those of the OOM killer and of terminals, do not pass this hook. */
+SEC("lsm/task_kill")
+int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
+{
+	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) || is_agent_or_manager())
+		return 0;
+	report_denied(TAMPER_SIGNAL, signal, 0, 0);
+	return -EPERM;
+}
+
+/* Covers debuggers, the memory and the descriptors. `on_call` reports the failed calls, except opens in /proc. */
+SEC("lsm/ptrace_access_check")
+int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
+{
+	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) || is_agent_or_manager())
+		return 0;
+	if (mode & PTRACE_MODE_FSCREDS)
+		report_denied(TAMPER_MEMORY, 0, 0, 0);
+	return -EPERM;
+}
+
+/*
+ * Even a read-only descriptor lets a process load a program that writes the map. Tools that list all maps stop at any
+ * error except ENOENT. `on_call` reports the failed call.
+ */
+SEC("lsm/bpf_map")
+int BPF_PROG(deny_map, struct bpf_map *map)
+{
+	return is_own(OWN_MAP, map->id) && !is_agent_or_manager() ? -ENOENT : 0;
+}
+
+/* Returns whether the file or a directory above it is protected from the current process. */
+static __always_inline bool is_protected(struct dentry *dentry, bool reports)
+{
+	for (int depth = 0; depth <= DEPTH_MAX; depth++) {
+		u64 inode = (u64)BPF_CORE_READ(dentry, d_inode);
+		u32 *descriptor = bpf_map_lookup_elem(&protected_files, &inode);
+
+		if (descriptor) {
+			if (is_agent_or_manager())
+				return false;
+			if (reports)
+				report_denied(TAMPER_FILE, 0, 0, *descriptor);
+			return true;
+		}
+		dentry = BPF_CORE_READ(dentry, d_parent);
+	}
+	return false;
+}
+
+/* Covers opens for writing, truncation, and all changes of the entries of a directory. access(2) only asks. */
+SEC("lsm/inode_permission")
+int BPF_PROG(deny_write, struct inode *inode, int mask)
+{
+	if (!(mask & MAY_WRITE))
+		return 0;
+	return is_protected(dentry_of_alias(BPF_CORE_READ(inode, i_dentry.first)), !(mask & MAY_ACCESS)) ? -EPERM : 0;
+}
+
+SEC("lsm/inode_unlink")
+int BPF_PROG(deny_unlink, struct inode *directory, struct dentry *dentry)
+{
+	return is_protected(dentry, true) ? -EPERM : 0;
+}
+
+SEC("lsm/inode_rmdir")
+int BPF_PROG(deny_rmdir, struct inode *directory, struct dentry *dentry)
+{
+	return is_protected(dentry, true) ? -EPERM : 0;
+}
+
+/* A name outside a protected directory would not be protected. */
+SEC("lsm/inode_link")
+int BPF_PROG(deny_link, struct dentry *source)
+{
+	return is_protected(source, true) ? -EPERM : 0;
+}
+
+SEC("lsm/inode_rename")
+int BPF_PROG(deny_rename, struct inode *from, struct dentry *source, struct inode *to, struct dentry *target)
+{
+	return is_protected(source, true) || is_protected(target, true) ? -EPERM : 0;
+}
+
+/* Success is an error too, which the kernel would not return itself: it proves that the kernel runs these programs. */
+SEC("lsm/file_fcntl")
+int BPF_PROG(protect_file, struct file *file, unsigned int command, unsigned long argument)
+{
+	u64 inode = (u64)BPF_CORE_READ(file, f_inode);
+	u32 descriptor = argument;
+
+	if (command != F_PROTECT || current_pid() != config_own_pid)
+		return 0;
+	return bpf_map_update_elem(&protected_files, &inode, &descriptor, BPF_ANY) ? -ENOSPC : -EALREADY;
+}
