@@ -217,13 +217,17 @@ impl ColumnsBuilder {
 
 impl ColumnBuilder {
     fn add(&mut self, row: u32, value: &StoredValue<'_>) {
-        let encoded = postcard::to_stdvec(value).expect("a value has a known length");
+        // Encoded in place, because most values are known and need no allocation.
+        let start = self.values.len();
+        self.values = postcard::to_extend(value, std::mem::take(&mut self.values)).expect("a value has a known length");
         let next = index(self.numbers.len());
-        let number = match self.numbers.get(&encoded) {
-            Some(number) => *number,
+        let number = match self.numbers.get(&self.values[start..]) {
+            Some(number) => {
+                self.values.truncate(start);
+                *number
+            }
             None => {
-                self.values.extend_from_slice(&encoded);
-                self.numbers.insert(encoded, next);
+                self.numbers.insert(self.values[start..].to_vec(), next);
                 next
             }
         };

@@ -12,6 +12,9 @@ const QUEUED_RECORDS_MAX: usize = 32_768;
 /// How long the state machine waits for a full queue; far below an election timeout.
 const PUSH_WAIT_MAX: Duration = Duration::from_millis(50);
 
+/// A writer that takes nothing from a congested queue for this long has a failed disk, which must not stop the cluster.
+pub(super) const STALL_MAX: Duration = Duration::from_secs(3);
+
 /// Batches in log order. `push` waits briefly and then drops the batch; `take` waits for a batch.
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -39,6 +42,8 @@ struct QueueState {
     awaited_batches: u64,
     /// Whether the last batch was dropped.
     is_dropping: bool,
+    /// When the queue became three quarters full, or the writer last took records from such a queue.
+    congested_at: Option<Instant>,
     closed: bool,
 }
 
@@ -79,6 +84,7 @@ impl Queue {
         if self.is_half_full(&state) {
             self.hurry.notify_all();
         }
+        state.congested_at = state.congested_at.or_else(|| self.is_nearly_full(&state).then(Instant::now));
         state.accepted_batches += 1;
         state.batches.push_back(batch);
         drop(state);
@@ -104,6 +110,7 @@ impl Queue {
             state.taken_batches += 1;
             taken.extend(batch);
         }
+        state.congested_at = self.is_nearly_full(&state).then(Instant::now);
         drop(state);
         self.changed.notify_all();
         Some(taken)
@@ -116,6 +123,15 @@ impl Queue {
             !state.closed && state.awaited_batches <= state.written_batches && !self.is_half_full(state)
         };
         drop(self.hurry.wait_timeout_while(self.lock(), interval, may_rest));
+    }
+
+    /// Returns whether the queue is nearly full although the writer works.
+    pub(super) fn is_congested(&self, now: Instant) -> bool {
+        self.lock().congested_at.is_some_and(|since| now < since + STALL_MAX)
+    }
+
+    fn is_nearly_full(&self, state: &QueueState) -> bool {
+        state.queued_records > self.records_max / 4 * 3
     }
 
     fn is_half_full(&self, state: &QueueState) -> bool {

@@ -13,7 +13,7 @@ use tiercel_detection::event::Timestamp;
 use tiercel_detection::{Alert, FieldValue, Fingerprint, Priority};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 
-use super::queue::Queue;
+use super::queue::{Queue, STALL_MAX};
 use super::record::HistoryRecord;
 use super::retention::Removed;
 use super::store::{ArchivePage, Store, lock};
@@ -616,6 +616,20 @@ fn full_queue_delays_its_caller_only_once() {
     assert_eq!(queue.take(100, Duration::ZERO).unwrap().len(), 10);
     queue.push(ten());
     assert_eq!(queue.dropped_records(), 9_990, "there is room again");
+}
+
+#[test]
+fn queue_is_congested_before_it_drops_unless_the_writer_has_stalled() {
+    let queue = Queue::with_bound(48);
+    let start = Instant::now();
+    (0..3).for_each(|_| queue.push(ten()));
+    assert!(!queue.is_congested(start));
+    queue.push(ten());
+    assert!(queue.is_congested(start));
+    assert!(!queue.is_congested(Instant::now() + STALL_MAX));
+    queue.take(10, Duration::ZERO).unwrap();
+    assert!(!queue.is_congested(start));
+    assert_eq!(queue.dropped_records(), 0);
 }
 
 #[test]
