@@ -40,12 +40,11 @@ static __always_inline bool is_agent_or_manager(void)
 	return pid == config_own_pid || pid == 1 || is_own(OWN_PARENT, pid);
 }
 
-__noinline int report_denied(u32 action, u32 detail, u32 kind, u32 object)
+__noinline int report_denied(u32 action, u32 detail, u32 object)
 {
 	struct tamper_event event;
 
 	fill_event(&event, action, detail, -EPERM);
-	event.kind = kind;
 	event.object = object;
 	report(&event);
 	return 0;
@@ -57,7 +56,7 @@ int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 {
 	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) || is_agent_or_manager())
 		return 0;
-	report_denied(TAMPER_SIGNAL, signal, 0, 0);
+	report_denied(TAMPER_SIGNAL, signal, 0);
 	return -EPERM;
 }
 
@@ -68,7 +67,7 @@ int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) || is_agent_or_manager())
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)
-		report_denied(TAMPER_MEMORY, 0, 0, 0);
+		report_denied(TAMPER_MEMORY, 0, 0);
 	return -EPERM;
 }
 
@@ -85,20 +84,19 @@ int BPF_PROG(deny_map, struct bpf_map *map)
 /* Returns whether the file or a directory above it is protected from the current process. */
 static __always_inline bool is_protected(struct dentry *dentry, bool reports)
 {
-	for (int depth = 0; depth <= DEPTH_MAX; depth++) {
-		u64 inode = (u64)BPF_CORE_READ(dentry, d_inode);
-		u32 *descriptor = bpf_map_lookup_elem(&protected_files, &inode);
+	u32 *descriptor = NULL;
 
-		if (descriptor) {
-			if (is_agent_or_manager())
-				return false;
-			if (reports)
-				report_denied(TAMPER_FILE, 0, 0, *descriptor);
-			return true;
-		}
+	for (int depth = 0; depth <= DEPTH_MAX && !descriptor; depth++) {
+		u64 inode = (u64)BPF_CORE_READ(dentry, d_inode);
+
+		descriptor = bpf_map_lookup_elem(&protected_files, &inode);
 		dentry = BPF_CORE_READ(dentry, d_parent);
 	}
-	return false;
+	if (!descriptor || is_agent_or_manager())
+		return false;
+	if (reports)
+		report_denied(TAMPER_FILE, 0, *descriptor);
+	return true;
 }
 
 /* Covers opens for writing, truncation, and all changes of the entries of a directory. access(2) only asks. */

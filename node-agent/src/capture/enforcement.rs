@@ -38,7 +38,7 @@ pub(crate) enum EnforcementError {
     Container,
     #[error("failed to read the BTF of the kernel: {0}")]
     Btf(#[from] BtfError),
-    #[error("the kernel rejected the LSM hook {hook}: {reason}; use a kernel built with CONFIG_BPF_LSM=y")]
+    #[error("the kernel rejected the LSM hook {hook}: {reason}; check that it was built with CONFIG_BPF_LSM=y")]
     Attach { hook: &'static str, reason: String },
     #[error("BPF LSM is not active; add `bpf` to the kernel parameter `lsm` (see /sys/kernel/security/lsm)")]
     Inactive,

@@ -70,15 +70,15 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. The reason is in the last line of a verifier log.
+/// Shortens an error to one line. The reason is in the last line of a verifier log before its statistics.
 pub(super) fn reason(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
-    let last: Vec<&str> = lines.filter(|line| !line.starts_with("processed ")).collect();
-    match last.as_slice() {
-        [] => first.to_owned(),
-        [.., line] => format!("{}: {line}", first.split(". Verifier output").next().unwrap_or(first)),
+    let statistics = ["processed ", "stack depth ", "verification time "];
+    match lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start))) {
+        None => first.to_owned(),
+        Some(line) => format!("{}: {line}", first.split(". Verifier output").next().unwrap_or(first)),
     }
 }
 
