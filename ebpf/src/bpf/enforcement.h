@@ -7,8 +7,9 @@
  */
 #pragma once
 
-#define EPERM 1
 #define ENOENT 2
+/* Not EPERM: clang computes -1 by a negation, whose range the verifier of 6.12 does not know. */
+#define EACCES 13
 #define ENOSPC 28
 #define EALREADY 114
 
@@ -44,7 +45,7 @@ __noinline int report_denied(u32 action, u32 detail, u32 object)
 {
 	struct tamper_event event;
 
-	fill_event(&event, action, detail, -EPERM);
+	fill_event(&event, action, detail, -EACCES);
 	event.object = object;
 	report(&event);
 	return 0;
@@ -57,7 +58,7 @@ int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) || is_agent_or_manager())
 		return 0;
 	report_denied(TAMPER_SIGNAL, signal, 0);
-	return -EPERM;
+	return -EACCES;
 }
 
 /* Covers debuggers, the memory and the descriptors. `on_call` reports the failed calls, except opens in /proc. */
@@ -68,7 +69,7 @@ int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)
 		report_denied(TAMPER_MEMORY, 0, 0);
-	return -EPERM;
+	return -EACCES;
 }
 
 /*
@@ -105,32 +106,32 @@ int BPF_PROG(deny_write, struct inode *inode, int mask)
 {
 	if (!(mask & MAY_WRITE))
 		return 0;
-	return is_protected(dentry_of_alias(BPF_CORE_READ(inode, i_dentry.first)), !(mask & MAY_ACCESS)) ? -EPERM : 0;
+	return is_protected(dentry_of_alias(BPF_CORE_READ(inode, i_dentry.first)), !(mask & MAY_ACCESS)) ? -EACCES : 0;
 }
 
 SEC("lsm/inode_unlink")
 int BPF_PROG(deny_unlink, struct inode *directory, struct dentry *dentry)
 {
-	return is_protected(dentry, true) ? -EPERM : 0;
+	return is_protected(dentry, true) ? -EACCES : 0;
 }
 
 SEC("lsm/inode_rmdir")
 int BPF_PROG(deny_rmdir, struct inode *directory, struct dentry *dentry)
 {
-	return is_protected(dentry, true) ? -EPERM : 0;
+	return is_protected(dentry, true) ? -EACCES : 0;
 }
 
 /* A name outside a protected directory would not be protected. */
 SEC("lsm/inode_link")
 int BPF_PROG(deny_link, struct dentry *source)
 {
-	return is_protected(source, true) ? -EPERM : 0;
+	return is_protected(source, true) ? -EACCES : 0;
 }
 
 SEC("lsm/inode_rename")
 int BPF_PROG(deny_rename, struct inode *from, struct dentry *source, struct inode *to, struct dentry *target)
 {
-	return is_protected(source, true) || is_protected(target, true) ? -EPERM : 0;
+	return is_protected(source, true) || is_protected(target, true) ? -EACCES : 0;
 }
 
 /* Success is an error too, which the kernel would not return itself: it proves that the kernel runs these programs. */
