@@ -22,7 +22,8 @@ impl AgentCa {
     /// Reads certificate and key.
     pub fn load(files: &KeyPairFiles, ca_file: PathBuf, trust_domain: &str) -> anyhow::Result<Self> {
         let ca = Ca::read(files)?;
-        let (path, found) = (files.certificate.display(), ca.trust_domain());
+        let path = files.certificate.display();
+        let found = ca.trust_domain();
         ensure!(found == trust_domain, "trust domain of {path} is {found}, but that of this node is {trust_domain}");
         Ok(Self { ca, ca_file })
     }
@@ -30,7 +31,8 @@ impl AgentCa {
     /// Issues a certificate, followed by that of the CA.
     pub fn issue(&self, agent: &str, signing_request: &str) -> Result<String, CertsError> {
         let validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
-        let (dns_names, addresses) = (Vec::new(), Vec::new());
+        let dns_names = Vec::new();
+        let addresses = Vec::new();
         let request = Request { role: Role::Agent, name: agent.to_owned(), dns_names, addresses, validity };
         self.ca.sign(&request, signing_request)
     }

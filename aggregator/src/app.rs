@@ -140,7 +140,8 @@ async fn serve(config: Config, file: &Path, consensus: &Handle, ingest: &Handle)
     };
     let http_servers = HttpServers { config: &config, cluster: &cluster, history: &history, agent_ca };
     let web = http_servers.serve(listeners.http_input, listeners.api, &credentials, &submitter, auth)?;
-    let (parser, spool) = (submitter.parser().clone(), web.spool.clone());
+    let parser = submitter.parser().clone();
+    let spool = web.spool.clone();
     agents::report_rule_drift(cluster.clone(), parser, spool, agents::RULE_DRIFT_GRACE, agents.stop.clone());
     info!(node = identity.node, name = node_name(&config, &credentials), "aggregator started");
 
@@ -296,7 +297,8 @@ async fn start_cluster(
     history: &Arc<History>,
     consensus: &Handle,
 ) -> anyhow::Result<Cluster> {
-    let (credentials, sink) = (credentials.clone(), history.clone());
+    let credentials = credentials.clone();
+    let sink = history.clone();
     let starting = consensus.spawn(async move { Cluster::start(&settings, &credentials, sink).await });
     starting.await.context("failed to start Raft threads")?.context("failed to start Raft")
 }

@@ -67,7 +67,8 @@ async fn follow_versions(cluster: Cluster, current: CurrentConfig, mut hangup: S
 /// changed, for new contents of files with secrets.
 pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
     let Some(version) = cluster.read(|state| state.config().current().cloned()) else { return };
-    let (number, text) = (version.number, version.text.unwrap_or_default());
+    let number = version.number;
+    let text = version.text.unwrap_or_default();
     let name = format!("version {number} of the shared configuration");
     let read = tokio::task::spawn_blocking(move || config::read_shared(&name, &text)).await;
     let Ok((config, errors, _)) = read else { return };
@@ -140,7 +141,8 @@ impl FileWatcher {
 
     /// Reads the changed text. An invalid one is read again until it is valid, because a file that it names may be missing.
     async fn read(&mut self) {
-        let (file, text) = (self.file.clone(), self.text.clone());
+        let file = self.file.clone();
+        let text = self.text.clone();
         let read = tokio::task::spawn_blocking(move || Config::parse(&file, &text, environment())).await;
         let config = match read {
             Ok(Ok(config)) => config,
@@ -169,7 +171,8 @@ impl FileWatcher {
 
     /// Submits the shared sections unless the cluster knows them already. Returns false to try again later.
     async fn submit(&self, config: &SharedConfig) -> bool {
-        let (node, digest) = (self.cluster.node(), config.digest());
+        let node = self.cluster.node();
+        let digest = config.digest();
         let (has_version, is_known) = self.cluster.read(|state| {
             let versions = state.config();
             (versions.current().is_some(), versions.file_of(node) == Some(digest))

@@ -42,7 +42,8 @@ impl Ca {
     /// Creates the CA with which aggregators issue certificates to agents that join, and writes `agent-ca.pem` and
     /// `agent-ca.key`. Its certificate limits it to agents, so a stolen key does not endanger the cluster.
     pub fn create_agent_ca(&self, dir: &Path, validity: Validity) -> Result<KeyPairFiles, CertsError> {
-        let (trust_domain, key) = (&self.trust_domain, KeyPair::generate()?);
+        let trust_domain = &self.trust_domain;
+        let key = KeyPair::generate()?;
         let mut params = params_for(format!("Tiercel agent CA of {trust_domain}"), validity);
         params.subject_alt_names =
             vec![SanType::URI(format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?)];

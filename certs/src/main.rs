@@ -151,7 +151,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now();
     match command {
         Command::Init { dir, trust_domain, ca_cert, ca_key, days } => {
-            let (validity, trust_domain) = (Validity::days(now, days), trust_domain.as_deref());
+            let validity = Validity::days(now, days);
+            let trust_domain = trust_domain.as_deref();
             let Some((certificate, key)) = ca_cert.zip(ca_key) else {
                 let ca = Ca::create(trust_domain.unwrap_or(DEFAULT_TRUST_DOMAIN), validity)?;
                 print_files(&ca.save(&dir)?);
@@ -164,7 +165,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             print_files(&files);
             print_files(&ca.create_agent_ca(&dir, validity)?);
             if let Some(reason) = reason {
-                let (new, old) = (files.certificate.display(), existing.certificate.display());
+                let new = files.certificate.display();
+                let old = existing.certificate.display();
                 println!("{new} is a new certificate for the same name and key as {old}: {reason}");
             }
         }

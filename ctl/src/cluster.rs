@@ -26,7 +26,8 @@ fn details(status: &Status) -> Vec<String> {
 }
 
 fn node(status: &Status) -> Table {
-    let (node, history) = (&status.node, &status.history);
+    let node = &status.node;
+    let history = &status.history;
     let mut table = Table::new(&["NODE", &format!("{} (node {})", node.name, node.id)]);
     table.row(&["VERSION", &node.version]);
     table.row(&["CLUSTER", &optional(status.cluster_id.as_ref())]);

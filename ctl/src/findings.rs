@@ -26,7 +26,8 @@ pub(crate) async fn list(client: &Client, arguments: &FindingsArguments, output:
 /// Resolves findings.
 pub(crate) async fn resolve(client: &Client, arguments: &ResolveArguments, output: &mut Output) -> anyhow::Result<()> {
     let classification = Some(arguments.classification.clone());
-    let (fingerprints, note) = (arguments.fingerprints.clone(), arguments.note.clone());
+    let fingerprints = arguments.fingerprints.clone();
+    let note = arguments.note.clone();
     let status = NewStatus { fingerprints, status: "resolved".to_owned(), classification, note, idle_timeout: None };
     set(client, &status, output).await
 }
@@ -47,8 +48,9 @@ fn table(findings: &[Finding]) -> Table {
         Table::new(&["FINGERPRINT", "PRIORITY", "STATUS", "OWNER", "LAST SEEN", "ALERTS", "RULE", "RESOURCE"])
             .with_wide(&["FIRST SEEN", "NOTIFIED", "NOTE"]);
     for it in findings {
-        let (alerts, status, owner) =
-            (it.alerts.to_string(), optional(it.status.as_ref()), optional(it.owner.as_ref()));
+        let alerts = it.alerts.to_string();
+        let status = optional(it.status.as_ref());
+        let owner = optional(it.owner.as_ref());
         table.row(&[
             &it.fingerprint,
             &it.priority,

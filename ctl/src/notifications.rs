@@ -45,7 +45,9 @@ fn table(notifications: &[Notification]) -> Table {
     let mut table = Table::new(&["ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "ABOUT", "ERROR"])
         .with_wide(&["REASON", "FAILED OR DUE AT"]);
     for it in notifications {
-        let (id, attempts, error) = (it.id.to_string(), it.attempts.to_string(), optional(it.error.as_ref()));
+        let id = it.id.to_string();
+        let attempts = it.attempts.to_string();
+        let error = optional(it.error.as_ref());
         table.row(&[
             &id,
             &it.receiver,

@@ -24,7 +24,8 @@ pub(crate) async fn list(client: &Client, output: &mut Output) -> anyhow::Result
 fn table(routes: &[Route]) -> Table {
     let mut table = Table::new(&["RECEIVER", "ALERTS", "ROUTE"]).with_wide(&["GROUP BY", "CONTINUE"]);
     for route in routes {
-        let (alerts, group_by) = (route.alerts.to_string(), route.group_by.as_ref().map(|labels| labels.join(", ")));
+        let alerts = route.alerts.to_string();
+        let group_by = route.group_by.as_ref().map(|labels| labels.join(", "));
         let continues = route.continue_matching.to_string();
         table.row(&[&route.receiver, &alerts, &path(&route.path), &optional(group_by), &continues]);
     }

@@ -33,8 +33,10 @@ fn table(rules: &[Rule]) -> Table {
     for rule in rules {
         let definitions = (rule.definitions > 1).then(|| format!("{} different definitions", rule.definitions));
         let remarks: Vec<_> = definitions.into_iter().chain((!rule.enabled).then(|| "disabled".to_owned())).collect();
-        let (agents, alerts) = (rule.agents.to_string(), rule.alerts.to_string());
-        let (last_alert_at, tags) = (optional(rule.last_alert_at.as_ref()), rule.tags.join(", "));
+        let agents = rule.agents.to_string();
+        let alerts = rule.alerts.to_string();
+        let last_alert_at = optional(rule.last_alert_at.as_ref());
+        let tags = rule.tags.join(", ");
         let remarks = remarks.join(", ");
         table.row(&[&rule.priority, &agents, &alerts, &rule.name, &remarks, &last_alert_at, &rule.source, &tags]);
     }
@@ -44,7 +46,8 @@ fn table(rules: &[Rule]) -> Table {
 fn definition(definition: &RuleDefinition) -> Vec<String> {
     let mut table = Table::new(&[]);
     let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (agents, more) = (definition.agents.join(", "), definition.agents_total - definition.agents.len());
+    let agents = definition.agents.join(", ");
+    let more = definition.agents_total - definition.agents.len();
     let agents = if more == 0 { agents } else { format!("{agents} and {more} more") };
     table.row(&["agents", &agents]);
     table.row(&["file", &format!("{}:{}", definition.file, definition.line)]);

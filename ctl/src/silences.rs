@@ -77,7 +77,8 @@ fn table(silences: &[Silence]) -> Table {
     let mut table = Table::new(&["ID", "STATE", "ENDS", "ALERTS", "AUTHOR", "MATCHERS", "COMMENT"]);
     for it in silences {
         let matchers: Vec<_> = it.matchers.iter().map(|matcher| matcher.text.as_str()).collect();
-        let (alerts, matchers) = (it.alerts.to_string(), matchers.join(", "));
+        let alerts = it.alerts.to_string();
+        let matchers = matchers.join(", ");
         table.row(&[&it.id, &it.status.state, &it.ends_at, &alerts, &it.created_by, &matchers, &it.comment]);
     }
     table

@@ -107,7 +107,8 @@ fn user_table(users: &[User]) -> Table {
     let mut table = Table::new(&["NAME", "ROLE", "STATE", "LOGIN", "LAST USED", "SESSIONS", "TOKENS", "SCOPE"]);
     for user in users {
         let state = if user.disabled { "disabled" } else { "enabled" };
-        let (last_used_at, sessions) = (optional(user.last_used_at.as_ref()), user.sessions.to_string());
+        let last_used_at = optional(user.last_used_at.as_ref());
+        let sessions = user.sessions.to_string();
         let tokens = user.tokens.to_string();
         table.row(&[&user.name, &user.role, state, &user.login, &last_used_at, &sessions, &tokens, &user.scope]);
     }

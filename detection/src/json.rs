@@ -50,9 +50,12 @@ pub fn correct(text: &str) -> Option<CorrectedJson> {
     // Names of the members of all open objects, except for deeply nested ones.
     let mut known: Vec<FxHashSet<String>> = Vec::new();
     let mut name = String::new();
-    let (mut depth, mut deep_from, mut copied) = (0_usize, 0, 0);
+    let mut depth = 0_usize;
+    let mut deep_from = 0;
+    let mut copied = 0;
     for token in TOKENS.find_iter(text) {
-        let (mut start, mut end) = (token.start(), token.end());
+        let mut start = token.start();
+        let mut end = token.end();
         let replacement = match token.as_str() {
             "{" | "[" => {
                 depth += 1;

@@ -65,7 +65,8 @@ impl SigningKey {
     pub fn generate_pem() -> String {
         let mut seed = [0; 32];
         SystemRandom::new().fill(&mut seed).expect("the system has randomness");
-        let (label, key) = ("PRIVATE KEY", BASE64_STANDARD.encode([PKCS8_PREFIX, &seed].concat()));
+        let label = "PRIVATE KEY";
+        let key = BASE64_STANDARD.encode([PKCS8_PREFIX, &seed].concat());
         format!("-----BEGIN {label}-----\n{key}\n-----END {label}-----\n")
     }
 

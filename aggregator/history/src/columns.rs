@@ -199,7 +199,8 @@ impl ColumnsBuilder {
         let mut bytes = Vec::new();
         let mut directory = Vec::new();
         let mut append = |name: String, column: &[u8]| {
-            let (offset, length) = (bytes.len() as u64, column.len() as u64);
+            let offset = bytes.len() as u64;
+            let length = column.len() as u64;
             directory.push(Extent { name: name.into(), offset, length, checksum: crc32fast::hash(column) });
             bytes.extend_from_slice(column);
         };

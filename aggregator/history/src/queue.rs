@@ -63,7 +63,8 @@ impl Queue {
     /// then dropped without waiting until there is room again.
     pub(super) fn push(&self, batch: Vec<HistoryRecord>) {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
-        let (first, next) = (first.record.number, last.record.number + 1);
+        let first = first.record.number;
+        let next = last.record.number + 1;
         let full = |state: &mut QueueState| {
             // A batch above the limit is accepted when the queue is empty, otherwise it would always be dropped.
             !state.closed && state.queued_records > 0 && state.queued_records + batch.len() > self.records_max

@@ -133,7 +133,8 @@ impl Store {
         let at = (0..segments.len()).rev().max_by_key(lost_permille)?;
 
         let kept = |at: usize| usages[at].total() - excess[at].total();
-        let (mut first, mut merged) = (at, excess[at].clone());
+        let mut first = at;
+        let mut merged = excess[at].clone();
         // Small segments are merged, otherwise their number would grow without limit.
         if at > 0 && kept(at) > 0 && kept(at) + kept(at - 1) <= retention.segment_bytes() {
             first = at - 1;
@@ -154,7 +155,8 @@ impl Store {
         let transaction = self.begin_write()?;
         let mut tables = Tables::open(&transaction)?;
         let mut writer = SegmentWriter::create(&self.directory(), self.next_segment.fetch_add(1, Ordering::Relaxed))?;
-        let (mut merged, mut removed) = (Block::default(), 0);
+        let mut merged = Block::default();
+        let mut removed = 0;
         let mut took_recent = false;
         for key in tables.keys(keys)? {
             let (bytes, was_recent) = tables.take(key, &segments)?;

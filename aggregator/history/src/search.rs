@@ -39,7 +39,8 @@ const THREADS: usize = 2;
 
 impl RecentPart {
     fn new(last_block: Key, builder: ColumnsBuilder) -> Result<Self, HistoryError> {
-        let (newest, is_full) = (builder.newest().unwrap_or(last_block), builder.len() >= RECENT_ROWS);
+        let newest = builder.newest().unwrap_or(last_block);
+        let is_full = builder.len() >= RECENT_ROWS;
         Ok(Self { last_block, newest, is_full, columns: builder.finish()?.into() })
     }
 }
@@ -85,7 +86,8 @@ impl Backend for Store {
             ControlFlow::Continue(())
         })?;
         Ok(stopped_at.map(|at| {
-            let (limit, at) = (COUNT_TIME_MAX.as_secs(), rfc3339(at.received_at));
+            let limit = COUNT_TIME_MAX.as_secs();
+            let at = rfc3339(at.received_at);
             format!("the search was stopped after {limit} s: alerts before {at} are not counted")
         }))
     }

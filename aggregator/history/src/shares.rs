@@ -72,7 +72,8 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
 /// The largest share with which the sum of all usages, each limited to this share, is at most `bytes_max`.
 fn fair_share(mut usages: Vec<u64>, bytes_max: u64) -> u64 {
     usages.sort_unstable();
-    let (mut left, mut senders) = (bytes_max, usages.len() as u64);
+    let mut left = bytes_max;
+    let mut senders = usages.len() as u64;
     for usage in usages {
         if usage > left / senders {
             return left / senders;

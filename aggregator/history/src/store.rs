@@ -197,7 +197,9 @@ impl Store {
         let mut totals = self.totals();
         let transaction = self.begin_write()?;
         let mut tables = Tables::open(&transaction)?;
-        let (mut block, mut counts, mut stored) = (Block::default(), Counts::default(), 0);
+        let mut block = Block::default();
+        let mut counts = Counts::default();
+        let mut stored = 0;
         for record in records {
             if totals.last_position.is_some_and(|last| record.position <= last) {
                 continue;

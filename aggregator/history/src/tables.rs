@@ -68,7 +68,8 @@ impl<'txn> Tables<'txn> {
         let key = cursor.key();
         self.replace(key, stored)?;
         for run in &block.runs {
-            let (first, last) = (id_key(&run.first), id_key(&run.last));
+            let first = id_key(&run.first);
+            let last = id_key(&run.last);
             // IDs without a spool can repeat after a new log has started. The index points to the later alerts.
             if first < last {
                 self.runs.retain_in(first..=last, |_, found| found > key).map_err(HistoryError::write)?;
@@ -125,7 +126,8 @@ impl<'txn> Tables<'txn> {
 
     pub(super) fn write_series(&mut self, table: &SeriesTable, update: &SeriesUpdate) -> Result<(), HistoryError> {
         for labels in update.labels() {
-            let (key, value) = (encode_series(labels)?, encode_series(&table.get(labels))?);
+            let key = encode_series(labels)?;
+            let value = encode_series(&table.get(labels))?;
             self.series.insert(key.as_slice(), value.as_slice()).map_err(HistoryError::write)?;
         }
         Ok(())

@@ -151,7 +151,8 @@ impl Writer {
         let Some(sender) = removed.top_sender else { return };
         let evicted = self.counters.evicted_records.fetch_add(removed.evicted, Ordering::Relaxed) + removed.evicted;
         if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL) {
-            let (kind, top_sender) = (sender.kind.name(), &*sender.name);
+            let kind = sender.kind.name();
+            let top_sender = &*sender.name;
             tracing::info!(
                 kind,
                 top_sender,

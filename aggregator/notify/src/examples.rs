@@ -32,7 +32,8 @@ fn notification(content: Content) -> Notification {
 }
 
 fn alert_id(sequence: u64) -> AlertId {
-    let (generation, sequence) = (Generation(3), Sequence(sequence));
+    let generation = Generation(3);
+    let sequence = Sequence(sequence);
     AlertId { spool: SpoolId([0xab; 16]), generation, lane: Lane::Important, sequence }
 }
 

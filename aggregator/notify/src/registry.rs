@@ -182,7 +182,8 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
     }
 
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
-        let (mut schema, mut shared) = (C::json_schema(generator), C::Shared::json_schema(generator));
+        let mut schema = C::json_schema(generator);
+        let mut shared = C::Shared::json_schema(generator);
         properties(&mut schema).append(properties(&mut shared));
         schema
     }

@@ -42,7 +42,8 @@ impl Cluster {
             tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
         }
         tokio::spawn(cluster.peer_monitor(is_known, failure).run());
-        let (inner, trend) = (&cluster.inner, cluster.inner.disk_trend.clone());
+        let inner = &cluster.inner;
+        let trend = cluster.inner.disk_trend.clone();
         tokio::spawn(trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(cluster.clone().schedule_elections()));
         Ok(cluster)

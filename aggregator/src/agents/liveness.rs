@@ -129,7 +129,8 @@ impl LastHeartbeat {
 fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let Some(known) = known else { return true };
     let passed = last.log_time(now).since_ms(known.last_heartbeat_at);
-    let (old, new) = (&known.report, &last.report);
+    let old = &known.report;
+    let new = &last.report;
     let dropped_by_class = old.dropped_by_class.clone();
     let numbers = AgentReport { dropped_by_class, ..new.clone() };
     let is_same = AgentReport { events: old.events, dropped: old.dropped, alerts: old.alerts, ..numbers } == *old;

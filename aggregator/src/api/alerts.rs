@@ -67,7 +67,8 @@ pub(super) async fn find(
     id: AlertId,
     hint: &'static str,
 ) -> Result<HistoryAlert, ApiError> {
-    let (api, filter) = (api.clone(), principal.filter()?);
+    let api = api.clone();
+    let filter = principal.filter()?;
     let find = move || {
         let mut found = Vec::new();
         api.find_alerts(&[id], &filter, &mut found).map(|()| found.pop())
@@ -79,8 +80,10 @@ pub(super) async fn find(
 fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> String {
     let alerts: Vec<String> = page.alerts.iter().map(|alert| columns_json(alert, columns)).collect();
     let cursor = |cursor: &Option<tiercel_history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
-    let (next_cursor, head) = (cursor(&page.next_cursor), cursor(&page.head));
-    let (alerts, warnings) = (alerts.join(","), json!(warnings));
+    let next_cursor = cursor(&page.next_cursor);
+    let head = cursor(&page.head);
+    let alerts = alerts.join(",");
+    let warnings = json!(warnings);
     format!("{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings}}}")
 }
 

@@ -68,7 +68,8 @@ pub(super) async fn apply(
     let changes = current.changed(&config.source.keys);
     let text = config.source.text.clone();
     if !dry_run {
-        let (digest, changes) = (config.digest(), changes.join(", ").into());
+        let digest = config.digest();
+        let changes = changes.join(", ").into();
         let new = NewConfig { text: text.as_str().into(), digest, changes, file_of: None };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
     }

@@ -192,7 +192,9 @@ impl ResponseError for ApiError {
     }
 
     fn error_response(&self) -> HttpResponse {
-        let (code, message, hint) = (self.code().to_owned(), self.to_string(), self.hint().to_owned());
+        let code = self.code().to_owned();
+        let message = self.to_string();
+        let hint = self.hint().to_owned();
         let mut response = HttpResponseBuilder::new(self.status_code());
         if matches!(self, Self::Unauthorized { .. }) {
             response.insert_header((WWW_AUTHENTICATE, "Bearer realm=\"tiercel\""));

@@ -112,7 +112,8 @@ pub(super) async fn search(
     filters: web::Query<Filters>,
 ) -> Result<HttpResponse, ApiError> {
     let query = filters.query(&principal)?;
-    let (page, limit) = (filters.page.unwrap_or(1).max(1), filters.limit.unwrap_or(LIMIT_DEFAULT).max(1));
+    let page = filters.page.unwrap_or(1).max(1);
+    let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
     let end = Some(page.saturating_mul(limit)).filter(|end| *end <= EVENTS_MAX);
     let end = end.ok_or_else(|| {
         ApiError::parameter("page", format!("ends after {EVENTS_MAX} events"), "use GET /api/v1/alerts/export")

@@ -132,7 +132,8 @@ fn logged(id: NotificationId, notification: &LoggedNotification, is_pending: boo
 
 /// Returns the first matching notifications, and the number of all.
 fn notifications(api: &Api, query: &ListQuery, notifications_max: usize) -> (Vec<NotificationInfo>, usize) {
-    let (mut found, mut total) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut total = 0;
     api.view.read(&mut |state| {
         let wanted = state.notifications().filter(|notification| {
             query.state.is_none_or(|state| state == notification.state)

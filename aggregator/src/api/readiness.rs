@@ -57,7 +57,8 @@ impl State {
 
 /// Returns all conditions.
 pub(crate) fn checks(view: &dyn ClusterView, config: &CurrentConfig) -> Vec<Check> {
-    let (status, health) = (view.status(), view.health());
+    let status = view.status();
+    let health = view.health();
     vec![
         divergence(&health),
         leader(&status),

@@ -30,7 +30,8 @@ pub(super) async fn list(
 ) -> Result<web::Json<rest::Receivers>, ApiError> {
     query.wait(&api).await?;
     let mut listed = describe(&api.config().receivers, &api.view.replicated_counters());
-    let (now, mut delivered) = (api.view.now(), Default::default());
+    let now = api.view.now();
+    let mut delivered = Default::default();
     api.view.read(&mut |state| delivered = state.deliveries(now));
     for receiver in &mut listed {
         let Some(deliveries) = delivered.get(&*receiver.name) else { continue };
@@ -57,7 +58,8 @@ pub(super) async fn test(
     let alert = internal_alert::new(TEST_RULE, Priority::Informational, &text, api.view.now());
     let failed = || ApiError::Internal { message: "failed to create the test notification" };
     let alert = api.parser.validate(&alert, tiercel_triage::Sender::cluster()).map_err(|_| failed())?;
-    let (id, receiver) = (direct_id(&alert, Sequence(0)), name.as_str().into());
+    let id = direct_id(&alert, Sequence(0));
+    let receiver = name.as_str().into();
     let notification = Notification::about(id, &alert, receiver, api.view.now()).map_err(|_| failed())?;
     // Otherwise receivers that detect duplicates would ignore the second test.
     let notification = Notification { key: Uuid::new_v4(), ..notification };

@@ -26,7 +26,9 @@ pub(super) fn v1() -> Vec<Endpoint> {
         Acknowledge, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers, ManageNotifications,
         ManageOwnAccount, ManageRules, ManageUsers, Public, Read,
     };
-    let (get, post, delete) = (Method::GET, Method::POST, Method::DELETE);
+    let get = Method::GET;
+    let post = Method::POST;
+    let delete = Method::DELETE;
     vec![
         Endpoint::new(get.clone(), "/acknowledgements", Read, acknowledgements::list),
         Endpoint::new(post.clone(), "/acknowledgements", Acknowledge, acknowledgements::set).obeying_scope(),

@@ -135,7 +135,8 @@ pub(super) async fn show(
 
 impl Fleet {
     fn read(api: &Api) -> Self {
-        let (mut found, mut complete) = (Vec::new(), true);
+        let mut found = Vec::new();
+        let mut complete = true;
         api.view.read(&mut |cluster| {
             let mut used: BTreeMap<&Text, Vec<Text>> = BTreeMap::new();
             for (name, agent) in cluster.agents().iter().filter(|(_, agent)| agent.state != AgentState::Stopped) {

@@ -45,7 +45,8 @@ pub(super) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
     if !is_needed("status") && !is_needed("owner") {
         return;
     }
-    let (now, mut findings) = (api.view.now(), FindingStates::new());
+    let now = api.view.now();
+    let mut findings = FindingStates::new();
     api.view.read(&mut |state| {
         findings = HashMap::from_iter(state.tracked_findings().map(|(fingerprint, finding)| {
             let owner = finding.decision.as_ref().map(|decision| match decision {

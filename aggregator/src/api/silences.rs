@@ -133,7 +133,8 @@ pub(super) async fn set(
         apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
     }
     findings::silence(&api, &principal.author, &silence).await;
-    let (id, until) = (silence.id, rfc3339(silence.ends_at));
+    let id = silence.id;
+    let until = rfc3339(silence.ends_at);
     tracing::info!(silence = %id, author = %principal.author, matchers = %silence.matchers, until, "silence set");
     let matchers: Vec<Matcher> = silence.matchers.iter().cloned().collect();
     Ok(answer(&rest::SilenceAdded { silence_id: id.to_string(), warnings: query::warnings(&matchers) }))

@@ -243,7 +243,8 @@ impl Reader {
     /// Adds changed findings and new notes. Returns false if there were too many changes.
     fn add_changes(&mut self, batch: &mut Batch) -> bool {
         let now = self.api.view.now();
-        let (mut changed, mut notes) = (Some(Vec::new()), Vec::new());
+        let mut changed = Some(Vec::new());
+        let mut notes = Vec::new();
         let position = &mut self.position;
         self.api.view.read(&mut |state| {
             if state.last_finding_change() > position.finding_change {

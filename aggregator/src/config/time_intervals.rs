@@ -78,7 +78,8 @@ fn minutes(times: &RawTimes, document: &mut Document) -> std::ops::Range<i16> {
         }
         parsed.map(|(hour, minute)| hour * 60 + minute)
     };
-    let (start, end) = (minute(&times.start_time), minute(&times.end_time));
+    let start = minute(&times.start_time);
+    let end = minute(&times.end_time);
     if start.zip(end).is_some_and(|(start, end)| start >= end) {
         document.error(&times.end_time, "expected a time after `start_time`; for a night, add one range for each day");
     }

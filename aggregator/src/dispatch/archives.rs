@@ -40,7 +40,8 @@ pub struct Archives {
 /// Starts the archives, also those that are added to the configuration later. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, config: CurrentConfig) -> Archives {
     let archives = Archives { tasks: TaskTracker::new(), stop: CancellationToken::new() };
-    let (tasks, stop) = (archives.tasks.clone(), archives.stop.clone());
+    let tasks = archives.tasks.clone();
+    let stop = archives.stop.clone();
     archives.tasks.spawn(async move {
         let mut changes = config.changes();
         let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
@@ -128,7 +129,8 @@ impl ArchiveWorker {
     }
 
     async fn read(&self, after: Option<ArchiveCursor>) -> anyhow::Result<ArchivePage> {
-        let (history, alerts_max) = (self.history.clone(), self.batch_alerts_max);
+        let history = self.history.clone();
+        let alerts_max = self.batch_alerts_max;
         let page = tokio::task::spawn_blocking(move || history.read_after(after, alerts_max)).await;
         page.context("the node is stopping")?.context("failed to read the history")
     }

@@ -110,8 +110,10 @@ async fn respond(
         Ok(()) if rejected.is_empty() => HttpResponse::Ok().finish(),
         Ok(()) => invalid(stored, &rejected),
         Err(error) => {
-            let (rule, hostname) = (excerpt(&first.0), excerpt(&first.1));
-            let (reason, message) = (RejectionReason::NotStored, error.to_string());
+            let rule = excerpt(&first.0);
+            let hostname = excerpt(&first.1);
+            let reason = RejectionReason::NotStored;
+            let message = error.to_string();
             rejected.push(Rejection { reason, message, rule, hostname, alerts: stored as u64 });
             unavailable(&error)
         }

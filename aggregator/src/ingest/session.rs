@@ -150,7 +150,8 @@ impl Session {
             }
             Some(v1::forward_request::Kind::Rules(v1::Rules { description })) => {
                 if std::mem::take(&mut self.awaits_rules) {
-                    let (agent, sha256) = (self.node.clone(), self.report.rules_sha256.clone());
+                    let agent = self.node.clone();
+                    let sha256 = self.report.rules_sha256.clone();
                     tokio::spawn(rules::store(self.submitter.cluster.clone(), agent, sha256, description));
                 }
                 Ok(())
@@ -190,7 +191,8 @@ impl Session {
     fn handle_hello(&mut self, hello: v1::Hello) -> Result<(), Status> {
         let spool =
             SpoolId::from_slice(&hello.spool_id).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let (version, generation) = (&hello.agent_version, Generation(hello.generation));
+        let version = &hello.agent_version;
+        let generation = Generation(hello.generation);
         info!(agent = &*self.node, version, %spool, %generation, "agent connected");
         self.hello = hello;
         self.send_members();
@@ -201,7 +203,8 @@ impl Session {
         let address = Address { spool_id: batch.spool_id.clone(), generation: batch.generation, lane: batch.lane };
         let batch = self.submitter.parser.batch(&self.node, batch)?;
         let admitted = self.submitter.submit(vec![batch], false);
-        let (submitter, node) = (self.submitter.clone(), self.node.clone());
+        let submitter = self.submitter.clone();
+        let node = self.node.clone();
         self.unanswered.push_back(
             async move {
                 let response = address.response(&node, admitted.await);

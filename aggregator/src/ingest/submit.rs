@@ -40,14 +40,16 @@ pub fn start(cluster: Cluster, parser: Parser) -> AlertSubmitter {
 
 /// Starts the batcher on this arbiter.
 pub fn start_in(arbiter: &ArbiterHandle, cluster: Cluster, parser: Parser) -> AlertSubmitter {
-    let (counts, heartbeats) = (Arc::new(Counts::default()), Arc::new(HeartbeatBuffer::new(Instant::now())));
+    let counts = Arc::new(Counts::default());
+    let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
     let no_quorum = Arc::new(NoQuorumNotifier::new(config.clone()));
     let proposer =
         Proposer { cluster: cluster.clone(), config, no_quorum: no_quorum.clone(), heartbeats: heartbeats.clone() };
     let actor = BatcherActor::new(proposer, counts.clone());
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
-    let (parser, rule_requests) = (Arc::new(parser), RuleRequests::default());
+    let parser = Arc::new(parser);
+    let rule_requests = RuleRequests::default();
     let bundle_permits = Arc::new(Semaphore::new(bundles::CHANGES_MAX));
     AlertSubmitter { batcher, cluster, parser, counts, heartbeats, rule_requests, bundle_permits, no_quorum }
 }

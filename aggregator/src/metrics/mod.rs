@@ -54,7 +54,9 @@ impl Metrics {
     /// Renders all metrics in the Prometheus text format.
     pub fn render(&self) -> String {
         let mut exposition = Exposition::default();
-        let (status, sums, history) = (self.view.status(), self.view.replicated_counters(), self.history.stats());
+        let status = self.view.status();
+        let sums = self.view.replicated_counters();
+        let history = self.history.stats();
         let series = self.history.series();
         exposition.family(names::BUILD_INFO).sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
         events::write(&mut exposition, &series);

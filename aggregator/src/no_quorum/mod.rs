@@ -50,7 +50,8 @@ impl NoQuorumNotifier {
         if notifications.is_empty() {
             return;
         }
-        let (now, cluster_id) = (cluster.now(), cluster.read(State::cluster_id).unwrap_or_default());
+        let now = cluster.now();
+        let cluster_id = cluster.read(State::cluster_id).unwrap_or_default();
         for pending in notifications {
             tokio::spawn(self.clone().run(pending, now, cluster_id));
         }
@@ -121,8 +122,10 @@ fn alert(summary: &Summary, cluster: &Cluster, now: Instant) -> Alert {
         let ago = u64::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u64::MAX);
         rfc3339(UnixMillis(log.0.saturating_sub(ago)))
     };
-    let (node, messages) = (cluster.node(), summary.messages);
-    let (since, until) = (moment(summary.since), moment(summary.until));
+    let node = cluster.node();
+    let messages = summary.messages;
+    let since = moment(summary.since);
+    let until = moment(summary.until);
     let text = format!(
         "Aggregator {node} had no quorum and sent {messages} notifications about critical alerts, the first at \
          {since}, the last at {until}."

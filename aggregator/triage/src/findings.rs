@@ -66,7 +66,8 @@ impl Findings {
         now: UnixMillis,
         window_ms: u64,
     ) -> (Occurrence, u64) {
-        let (fingerprint, targets) = (alert.fingerprint, &*alert.targets);
+        let fingerprint = alert.fingerprint;
+        let targets = &*alert.targets;
         match self.by_fingerprint.get_mut(fingerprint) {
             Some(window) if now < window.ends_at => {
                 window.duplicates += 1;
@@ -89,7 +90,8 @@ impl Findings {
                 let ends_at = now.plus_ms(window_ms);
                 let kept_until = ends_at.plus_ms(window_ms);
                 let priority = alert.priority;
-                let (first_alert, duplicates) = (id, 0);
+                let first_alert = id;
+                let duplicates = 0;
                 let window = Window { first_alert, notified, priority, duplicates, ends_at, kept_until };
                 self.by_fingerprint.insert(fingerprint, window);
                 self.by_end.insert((kept_until, fingerprint), ());

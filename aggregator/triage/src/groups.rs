@@ -188,10 +188,12 @@ impl Groups {
         known: &TrackedFindings,
         now: UnixMillis,
     ) -> (u64, Vec<(Text, u128)>) {
-        let (mut cancelled, mut suppressed) = (0, Vec::new());
+        let mut cancelled = 0;
+        let mut suppressed = Vec::new();
         for group in self.by_key.values_mut() {
             let Some(content) = &mut group.gathered else { continue };
-            let (findings, bytes) = (content.findings_len(), content.bytes());
+            let findings = content.findings_len();
+            let bytes = content.bytes();
             for fingerprint in content.cancel(silences, known, now) {
                 group.notified.remove(fingerprint);
                 suppressed.push((group.receiver.clone(), fingerprint));
@@ -261,7 +263,8 @@ impl Groups {
 impl Group {
     /// Creates an idle group; adding the first finding starts it.
     fn new(receiver: &Text, grouping: &Arc<Grouping>, now: UnixMillis) -> Self {
-        let (receiver, grouping) = (receiver.clone(), grouping.clone());
+        let receiver = receiver.clone();
+        let grouping = grouping.clone();
         Self { receiver, grouping, due: now, is_resting: true, gathered: None, notified: Expiring::default() }
     }
 

@@ -45,7 +45,8 @@ impl RateLimitSummaries {
         limited: Option<&RateLimited>,
         interval_ms: u64,
     ) {
-        let (alert, now) = (&finding.alert, finding.received_at);
+        let alert = &finding.alert;
+        let now = finding.received_at;
         let mut key = (limited.map_or(&alert.rule, |limited| &limited.summary_rule).clone(), receiver.clone());
         if self.open.len() >= SUMMARIES_MAX && !self.open.contains_key(&key) {
             key.0 = OTHER_RULES.into();

@@ -66,7 +66,8 @@ impl RateLimits {
         let empty = now_us.saturating_add(size);
 
         let originator = alert.originator();
-        let (kind, name) = (originator.kind.name(), &*originator.name);
+        let kind = originator.kind.name();
+        let name = &*originator.name;
         let rule = key([&*alert.rule, kind]);
         let sender = key([&*alert.rule, kind, name]);
         let resource = key([&*alert.rule, kind, name, &*alert.resource]);

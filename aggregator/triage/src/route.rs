@@ -155,7 +155,8 @@ impl Route {
         if !is_match {
             return false;
         }
-        let (mut is_taken, mut is_done) = (false, false);
+        let mut is_taken = false;
+        let mut is_done = false;
         for child in &self.children {
             if is_done {
                 let path = [&*path, &[child.conditions()]].concat();
@@ -235,7 +236,8 @@ impl InhibitRule {
     /// of sender: an alert that anybody can post must not inhibit one of an agent.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
-        let (is_source, is_target) = (matches(&self.source), matches(&self.target));
+        let is_source = matches(&self.source);
+        let is_target = matches(&self.target);
         if !is_source && !is_target {
             return None;
         }

@@ -62,7 +62,8 @@ impl Period {
             ranges.is_empty() || ranges.iter().any(|range| range.contains(&value))
         };
         let minute = i16::from(time.hour()) * 60 + i16::from(time.minute());
-        let (day, length) = (i16::from(time.day()), i16::from(time.days_in_month()));
+        let day = i16::from(time.day());
+        let length = i16::from(time.days_in_month());
         // Clamped, so that `1:31` contains all days of each month.
         let from_start = |day: i16| if day < 0 { (length + 1 + day).max(1) } else { day };
         let contains_day =

@@ -387,7 +387,8 @@ impl TrackedFindings {
     ) -> Option<Arc<TrackedFinding>> {
         let finding = self.by_fingerprint.get_mut(fingerprint)?;
         let before = Arc::clone(finding);
-        let (owner, since) = (owner.clone(), now);
+        let owner = owner.clone();
+        let since = now;
         let decision = match status.clone() {
             NewStatus::Open => None,
             NewStatus::Acknowledged { note, idle_timeout_ms } => Some(Decision::Acknowledged(Acknowledgement {

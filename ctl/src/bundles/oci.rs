@@ -142,7 +142,8 @@ fn header(response: &Response, name: HeaderName) -> &str {
 }
 
 async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
-    let (origin, status) = (response.url().origin().ascii_serialization(), response.status());
+    let origin = response.url().origin().ascii_serialization();
+    let status = response.status();
     ensure!(status.is_success(), "{origin} returned {status}; check the name, the tag and --registry-user");
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {

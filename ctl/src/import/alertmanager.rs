@@ -211,7 +211,8 @@ fn matchers(source: &Section<'_>, keys: [&str; 3], converter: &mut Converter) ->
 fn split(text: &str) -> Vec<&str> {
     let text = text.trim();
     let text = text.strip_prefix('{').and_then(|text| text.strip_suffix('}')).unwrap_or(text);
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let parts = text.split(|next: char| {
         is_quoted ^= next == '"' && !is_escaped;
         is_escaped = next == '\\' && !is_escaped;

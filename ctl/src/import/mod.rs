@@ -31,7 +31,8 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     merge(&mut config, convert(*source, &text, &mut converter).with_context(|| format!("failed to import {name}"))?);
     if let Some(directory) = output_dir {
         converter.write_secrets()?;
-        let (path, text) = (directory.join("aggregator.yaml"), yaml::lines(&config).join("\n") + "\n");
+        let path = directory.join("aggregator.yaml");
+        let text = yaml::lines(&config).join("\n") + "\n";
         std::fs::write(&path, text).with_context(|| format!("failed to write {}", path.display()))?;
     } else if output.is_data() {
         output.data(&config)?;

@@ -122,7 +122,8 @@ impl FieldName {
                 || word.bytes().all(|byte| byte.is_ascii_digit())
         };
         let mut words = self.0.rsplit('.').skip_while(is_suffix);
-        let (last, before) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let last = words.next().unwrap_or_default();
+        let before = words.next().unwrap_or_default();
         if is_time(last) || self.0.contains("duration") || is_occurrence(before, last) {
             return Meaning::Changing;
         }

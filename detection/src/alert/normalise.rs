@@ -17,7 +17,8 @@ const REMOVED: &str = "*";
 /// A date with or without a time, or a time with seconds.
 static TIMES: LazyLock<Regex> = LazyLock::new(|| {
     // `CVE-2026-0105` is no date.
-    let (month, day) = ("(?:0[1-9]|1[0-2])", "(?:0[1-9]|[12][0-9]|3[01])");
+    let month = "(?:0[1-9]|1[0-2])";
+    let day = "(?:0[1-9]|[12][0-9]|3[01])";
     let date = format!("(?:19|20)[0-9]{{2}}(?:{month}{day}|[-_./]{month}[-_./]{day})");
     let time = r"(?:[01][0-9]|2[0-3])[-:._]?[0-5][0-9](?:[-:._]?[0-5][0-9](?:[.,][0-9]+)?)?";
     let zone = r"(?:Z|[+-][0-9]{2}:?[0-9]{2})?";
@@ -139,7 +140,9 @@ fn is_label_of_domain(before: &str, after: &str) -> bool {
 /// Adds a path. Numbers of processes, their files and devices are removed where the kernel assigns them, generated names in
 /// directories for temporary files.
 fn push_path(path: &str, normal: &mut String) {
-    let (mut is_process, mut is_device, mut is_temporary) = (false, false, false);
+    let mut is_process = false;
+    let mut is_device = false;
+    let mut is_temporary = false;
     let mut parent = "";
     for (index, name) in path.split('/').enumerate() {
         if index > 0 {

@@ -226,7 +226,8 @@ pub(super) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         return compare_bytes(operator, left, right);
     }
     if matches!((left, right), (Value::List(_), _) | (_, Value::List(_))) {
-        let (left, right) = (items(left), items(right));
+        let left = items(left);
+        let right = items(right);
         let mut found = left.iter().map(|item| right.contains(item));
         return if operator == Operator::In { found.all(|it| it) } else { found.any(|it| it) };
     }

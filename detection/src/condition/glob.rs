@@ -215,7 +215,8 @@ fn general(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
         Some(character) if fold_case => character.to_ascii_lowercase().into(),
         Some(_) | None => unit,
     };
-    let (mut token, mut at) = (0, 0);
+    let mut token = 0;
+    let mut at = 0;
     let mut retry = None;
     loop {
         match (tokens.get(token), next(at)) {

@@ -154,7 +154,8 @@ impl Program {
                 parts.sort_unstable_by(|left, right| of(left).rank().total_cmp(&of(right).rank()));
                 cost.nanoseconds = conjunction(parts.iter().map(of)).nanoseconds;
             }
-            let (held, evaluated) = (f64::from(counts.held), f64::from(counts.evaluated));
+            let held = f64::from(counts.held);
+            let evaluated = f64::from(counts.evaluated);
             cost.probability = (held + PRIOR_RESULTS * cost.probability) / (evaluated + PRIOR_RESULTS);
             self.costs[index] = cost;
         }

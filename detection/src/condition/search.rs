@@ -96,7 +96,9 @@ impl From<CompileError> for SearchError {
     fn from(error: CompileError) -> Self {
         // The prefix is for the log of Falco.
         let message = error.message.strip_prefix("filter error: ").unwrap_or(&error.message).to_owned();
-        let (kind, offset, hint) = (SearchErrorKind::InvalidValue, error.offset, error.hint);
+        let kind = SearchErrorKind::InvalidValue;
+        let offset = error.offset;
+        let hint = error.hint;
         Self { kind, offset, message, hint, suggestion: None }
     }
 }
@@ -480,7 +482,8 @@ fn unknown_field(offset: usize, name: &str) -> SearchError {
         Some(name) => format!("did you mean {name}?"),
         None => format!("to search for the text, write {}", quote(name)),
     };
-    let (kind, message) = (SearchErrorKind::UnknownField, format!("unknown field {name}"));
+    let kind = SearchErrorKind::UnknownField;
+    let message = format!("unknown field {name}");
     SearchError { kind, offset, message, hint: Some(hint), suggestion }
 }
 

@@ -53,7 +53,8 @@ impl Compiler {
     /// Starts a program. With `batches`, alternatives that test the same field are combined into one operation.
     pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
         let kind_tests = plan.tests().filter(|(_, predicate)| tests_only_kind(predicate)).map(|(id, _)| id).collect();
-        let (nodes, tests) = (plan.node_count(), plan.tests().count());
+        let nodes = plan.node_count();
+        let tests = plan.tests().count();
         let program = Program {
             plan,
             steps: vec![Operation::Always],

@@ -125,7 +125,8 @@ impl Engine {
         let group = self.rules_by_event.group(Some(event.kind));
         let Ok(place) = group.entries.binary_search_by_key(&rule, |entry| entry.rule) else { return false };
         let Entry { condition, reads_name, .. } = group.entries[place];
-        let (program, memo) = (&self.rules_by_event.program, &mut self.scratch.memo);
+        let program = &self.rules_by_event.program;
+        let memo = &mut self.scratch.memo;
         let mut holds = |view: EventView<'_>| {
             memo.begin(program);
             program.holds(condition, &view, memo)
@@ -137,7 +138,8 @@ impl Engine {
     /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of examples and the
     /// failures.
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
-        let (mut run, mut failures) = (0, Vec::new());
+        let mut run = 0;
+        let mut failures = Vec::new();
         let Self { rules, rules_by_event, scratch: Scratch { memo, candidates, .. }, .. } = self;
         let mut fires = |place: usize, example: &FieldMap| {
             memo.begin(&rules_by_event.program);
@@ -151,7 +153,8 @@ impl Engine {
                 for (index, example) in examples.iter().enumerate() {
                     run += 1;
                     if fires(place, example) != expected {
-                        let (rule, position) = (rule.name.clone(), rule.position.clone());
+                        let position = rule.position.clone();
+                        let rule = rule.name.clone();
                         failures.push(ExampleFailure { rule, list, number: index + 1, position });
                     }
                 }

@@ -31,7 +31,8 @@ impl EventKind {
 
     /// Returns whether the kind at this index has this name. Usable at compile time.
     pub(super) const fn is_name_of(index: usize, name: &str) -> bool {
-        let (left, right) = (NAMES[index].as_bytes(), name.as_bytes());
+        let left = NAMES[index].as_bytes();
+        let right = name.as_bytes();
         if left.len() != right.len() {
             return false;
         }

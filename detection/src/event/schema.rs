@@ -85,7 +85,8 @@ const NO_ROW: u16 = u16::MAX;
 #[expect(clippy::cast_possible_truncation, reason = "there are fewer than 65535 rows")]
 const fn index() -> [u16; EventKind::COUNT] {
     let mut index = [NO_ROW; EventKind::COUNT];
-    let (mut kind, mut row) = (0, 0);
+    let mut kind = 0;
+    let mut row = 0;
     // Both tables are sorted by name.
     while row < ROWS.len() {
         if EventKind::is_name_of(kind, ROWS[row].name) {

@@ -56,7 +56,8 @@ impl Builder {
             return;
         };
         let Some(body) = self.merged.macros.iter().find(|item| item.name.value() == &*name) else { return };
-        let (title, text) = (body.name.clone(), body.condition.clone());
+        let title = body.name.clone();
+        let text = body.condition.clone();
         if self.warned_places.insert((name, dependency.offset)) {
             let text = self.substitute_lists(text);
             self.report("macro", &title, &text, code, dependency.offset, message, Some(hint));

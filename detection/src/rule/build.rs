@@ -214,7 +214,8 @@ impl Builder {
             collect_paths(&expression, &mut self.literal_paths);
             self.host_names.extend(host_names(&expression).into_iter().map(Text::from));
         }
-        let (mut reads_name, mut fields) = (false, BTreeSet::new());
+        let mut reads_name = false;
+        let mut fields = BTreeSet::new();
         self.plan.visit_fields(root, &mut |field| {
             reads_name |= depends_on_name(field);
             fields.insert(field.id);

@@ -50,7 +50,8 @@ const RULE_REPLACEABLE: [&str; 11] = [
 impl MergedItems {
     /// Adds a rule, or changes an existing one.
     pub(super) fn add_rule(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
-        let (item, order) = (subject.node, self.order());
+        let item = subject.node;
+        let order = self.order();
         let append = self.mode(subject, &RULE_KEYS)?;
         let name = text_of(required(item, "rule")?)?.to_owned();
         let known = self.names.rules.get(&name).copied();

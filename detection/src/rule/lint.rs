@@ -22,7 +22,8 @@ impl Builder {
         let Some(expression) = self.resolved(written) else { return };
         let required = requirements(&expression);
         if let Some(found) = contradiction(&[], &required) {
-            let (offset, message) = (found.offset.unwrap_or(0), format!("the rule never matches: {}", found.message));
+            let offset = found.offset.unwrap_or(0);
+            let message = format!("the rule never matches: {}", found.message);
             self.report("rule", &item.name, &condition, Code::LintNeverTrue, offset, message, None);
             return;
         }

@@ -190,7 +190,8 @@ impl MergedItems {
     }
 
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
-        let (item, order) = (subject.node, self.order());
+        let item = subject.node;
+        let order = self.order();
         let append = self.mode(subject, &LIST_KEYS)?;
         let name = text_of(required(item, "list")?)?.to_owned();
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
@@ -226,7 +227,8 @@ impl MergedItems {
     }
 
     fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
-        let (item, order) = (subject.node, self.order());
+        let item = subject.node;
+        let order = self.order();
         let append = self.mode(subject, &MACRO_KEYS)?;
         let name = text_of(required(item, "macro")?)?.to_owned();
         if !is_identifier(&name) {

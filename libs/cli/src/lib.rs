@@ -31,7 +31,8 @@ impl Generate {
     pub fn run(&self, mut command: Command) -> io::Result<()> {
         match self {
             Self::Completion { shell } => {
-                let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+                let name = command.get_name().to_owned();
+                let mut script = Vec::new();
                 clap_complete::generate(*shell, &mut command, name, &mut script);
                 io::stdout().write_all(&script)
             }

@@ -127,7 +127,8 @@ pub(crate) fn text_of(node: &Node) -> &str {
 
 impl<'a> Reader<'a> {
     pub(crate) fn read<S: DeserializeSeed<'a>>(self, seed: S) -> Result<S::Value, ReadError> {
-        let (key, is_empty) = (self.key.clone(), self.node.is_none());
+        let key = self.key.clone();
+        let is_empty = self.node.is_none();
         seed.deserialize(self).map_err(|error| match error.key {
             Some(_) => error,
             None if is_empty => ReadError { is_consequence: true, missing: None, ..error },

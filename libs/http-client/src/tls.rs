@@ -44,7 +44,8 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
     Ok(match (&options.cert_file, &options.key_file) {
         (None, None) => builder.with_no_client_auth(),
         (Some(cert_file), Some(key_file)) => {
-            let (cert_file, key_file) = (cert_file.clone(), key_file.clone());
+            let cert_file = cert_file.clone();
+            let key_file = key_file.clone();
             let certificate = ClientCertificate { cert_file, key_file };
             // An expired certificate of one receiver must not prevent the start.
             match check_validity(&certificate.cert_file, &certificate.key_file) {

@@ -78,7 +78,8 @@ impl Journal {
     /// only after the directory is synced.
     pub fn replay(&self, steps: usize, into: &Path, random: &mut impl Rng) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
-        let (mut names, mut unsynced) = (BTreeMap::new(), Vec::new());
+        let mut names = BTreeMap::new();
+        let mut unsynced = Vec::new();
         for step in &self.steps[..steps] {
             match step {
                 Step::Write { file, offset, data } => files[*file].write(*offset, data),

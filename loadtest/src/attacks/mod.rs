@@ -95,7 +95,8 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
         anyhow::bail!("failed to start the agent: {why}");
     }
     let suites = if arguments.only.is_empty() { Suite::value_variants() } else { &arguments.only };
-    let (mut tried, mut missed) = (0, 0);
+    let mut tried = 0;
+    let mut missed = 0;
     for suite in suites {
         let report = suite.run()?;
         println!("{suite:?}\n{report}");

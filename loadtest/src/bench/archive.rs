@@ -112,7 +112,8 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
     database.query("CREATE TABLE single (LIKE falco_alerts INCLUDING ALL)")?;
     let mut files = Vec::new();
     for connection in 0..CONNECTIONS {
-        let (count, offset) = (SINGLE / CONNECTIONS, connection * SINGLE / CONNECTIONS);
+        let count = SINGLE / CONNECTIONS;
+        let offset = connection * SINGLE / CONNECTIONS;
         let file = directory.join(format!("single-{connection}.sql"));
         let statements = format!(
             "SELECT 'INSERT INTO single SELECT (' || quote_literal(archived::text) || '::falco_alerts).*;'

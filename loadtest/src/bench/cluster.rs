@@ -146,7 +146,8 @@ impl Stage<'_> {
     /// Sends alerts as fast as possible, and waits until the members have processed them.
     fn flood(&self, name: &str, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
         self.wait_ready()?;
-        let (term, dropped) = (self.highest(TERM)?, self.highest(HISTORY_DROPPED)?);
+        let term = self.highest(TERM)?;
+        let dropped = self.highest(HISTORY_DROPPED)?;
         let taken = load::start(name, &self.cluster, &self.pki, Amount { alerts, rate: 0, duration })?.finish()?;
         sleep(CALM);
         wait_for("the history to be written", TIME_LIMIT, || (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(()))?;

@@ -113,8 +113,10 @@ impl Evidence {
     /// All acked alerts are present exactly once and unchanged, no others exist, and all counters are consistent.
     fn check_member(&self, member: &Member, note: &mut impl FnMut(u64, String)) {
         let name = &member.name;
-        let (sent, acked) = (self.ids(|agent| agent.alerts), self.ids(|agent| agent.acked));
-        let (known, counters) = (member.ids(), &member.counters);
+        let sent = self.ids(|agent| agent.alerts);
+        let acked = self.ids(|agent| agent.acked);
+        let known = member.ids();
+        let counters = &member.counters;
         let counted = number(&counters["accepted"]);
         note(u64::from(!member.is_running), format!("{name} exited"));
         note(counted.abs_diff(known.len() as u64), format!("difference between counters and history of {name}"));

@@ -42,7 +42,8 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     if SkewedClock::new(0).is_none() {
         say("SKIPPED clock faults: libfaketime is not installed");
     }
-    let (next, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+    let next = AtomicU64::new(0);
+    let failed = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let workers = (0..arguments.jobs.max(1)).map(|_| scope.spawn(|| work(arguments, &next, &failed)));
         let workers: Vec<_> = workers.collect();

@@ -58,8 +58,10 @@ impl Observer {
     pub(super) fn start(api: Api, endpoints: Vec<SocketAddr>) -> anyhow::Result<Self> {
         let first = *endpoints.first().context("a cluster has members")?;
         let register = wait_for("a silence", START_LIMIT, || Register::create(&api, first).ok())?;
-        let (endpoints, stop) = (Endpoints::new(Mutex::new(endpoints)), Arc::new(AtomicBool::new(false)));
-        let (seen, stopped) = (endpoints.clone(), stop.clone());
+        let endpoints = Endpoints::new(Mutex::new(endpoints));
+        let stop = Arc::new(AtomicBool::new(false));
+        let seen = endpoints.clone();
+        let stopped = stop.clone();
         let watch = Watch { api, seen: Observations::default(), counters: Value::Null, register: Some(register) };
         let run = move || watch.run(&seen, &stopped);
         let thread = std::thread::Builder::new().name("observer".to_owned()).spawn(run);

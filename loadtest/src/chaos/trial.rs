@@ -235,7 +235,8 @@ fn wait_for_delivery(cluster: &Cluster, agents: &[Counters], limit: Duration) ->
 fn collect(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Member>> {
     let members = (0..cluster.len()).map(|position| {
         let node = cluster.node_mut(position);
-        let (name, is_running) = (format!("aggregator-{}", node.id()), node.is_running());
+        let name = format!("aggregator-{}", node.id());
+        let is_running = node.is_running();
         Ok(Member {
             name,
             is_running,

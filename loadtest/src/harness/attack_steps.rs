@@ -171,7 +171,8 @@ const NAMED: &str = r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$nam
 /// # Errors
 /// Fails if the file cannot be written.
 pub fn write_script<'a>(path: &Path, steps: impl IntoIterator<Item = (&'a str, &'a str)>) -> anyhow::Result<()> {
-    let (first, second) = (free_address()?.port(), free_address()?.port());
+    let first = free_address()?.port();
+    let second = free_address()?.port();
     let mut script = format!(
         "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first} P2={second}\nmkdir -p \"$T/{MARKS_DIRECTORY}\"\n\
          mark() {{ sleep ${{SETTLE:-{SETTLE_SECONDS}}}; : > \"$T/{MARKS_DIRECTORY}/$1\"; }}\n{NAMED}\ncd \"$T\"\nmark start\n"

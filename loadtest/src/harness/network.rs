@@ -91,7 +91,8 @@ impl Network {
     /// # Errors
     /// Fails if the rule cannot be added.
     pub fn cut(&self, from: usize, to: usize) -> anyhow::Result<()> {
-        let (from, to) = (self.hosts[from].address, self.hosts[to].address);
+        let from = self.hosts[from].address;
+        let to = self.hosts[to].address;
         run("nft", &format!("add rule ip cuts forward ip saddr {from} ip daddr {to} counter drop")).map(drop)
     }
 
@@ -133,8 +134,10 @@ fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
 }
 
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
-    let (link, network) = (link(usize::from(number)), namespace(keeper));
-    let (near, far) = (Ipv4Addr::new(10, 77, number, 1), Ipv4Addr::new(10, 77, number, 2));
+    let link = link(usize::from(number));
+    let network = namespace(keeper);
+    let near = Ipv4Addr::new(10, 77, number, 1);
+    let far = Ipv4Addr::new(10, 77, number, 2);
     run("ip", &format!("link add {link} type veth peer name eth0 netns {}", keeper.pid()))?;
     run("ip", &format!("address add {near}/30 dev {link}"))?;
     run("ip", &format!("link set {link} up"))?;

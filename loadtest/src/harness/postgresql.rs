@@ -72,7 +72,8 @@ impl Postgresql {
     /// # Errors
     /// Fails if it does not respond in time.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        let (data, sockets) = (self.data().display().to_string(), self.directory.path().display().to_string());
+        let data = self.data().display().to_string();
+        let sockets = self.directory.path().display().to_string();
         let port = self.address.port().to_string();
         let options = ["-D", &data, "-p", &port, "-k", &sockets, "-h", "127.0.0.1"];
         let command = self.command("postgres");

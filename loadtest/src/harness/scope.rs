@@ -89,7 +89,8 @@ fn unified_mount() -> anyhow::Result<Option<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("failed to read the mounts")?;
     Ok(mounts.lines().find_map(|line| {
         let mut words = line.split(' ').skip(1);
-        let (directory, kind) = (words.next()?, words.next()?);
+        let directory = words.next()?;
+        let kind = words.next()?;
         (kind == "cgroup2").then(|| PathBuf::from(directory))
     }))
 }
@@ -98,7 +99,8 @@ fn hierarchies() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let lines = mounts.lines().filter_map(|line| {
         let mut words = line.split(' ').skip(1);
-        let (directory, kind) = (words.next()?, words.next()?);
+        let directory = words.next()?;
+        let kind = words.next()?;
         (kind == "cgroup2" || kind == "cgroup").then(|| PathBuf::from(directory))
     });
     lines.collect()

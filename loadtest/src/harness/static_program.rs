@@ -145,7 +145,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("program");
         let mut program = StaticProgram::default();
-        let (parent, child) = (program.text("p"), program.text("c"));
+        let parent = program.text("p");
+        let child = program.text("c");
         program.repeat(2, |program| {
             program.repeat(3, |program| program.call(libc::SYS_write, &[1, parent, 1]));
             program.child(|program| program.call(libc::SYS_write, &[1, child, 1]));

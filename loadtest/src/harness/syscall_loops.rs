@@ -30,7 +30,8 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     StaticProgram::default().write(path)?;
     let mut program = StaticProgram::default();
     let path = program.text(&path.to_string_lossy());
-    let (arguments, environment) = (program.list(&[path]), program.list(&[]));
+    let arguments = program.list(&[path]);
+    let environment = program.list(&[]);
     program.wait_for_start();
     program.repeat(count, |program| {
         program.child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));

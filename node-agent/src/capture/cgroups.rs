@@ -26,7 +26,8 @@ impl CgroupNames {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let root = mounts.lines().find_map(|line| {
             let mut words = line.split(' ').skip(1);
-            let (directory, kind) = (words.next()?, words.next()?);
+            let directory = words.next()?;
+            let kind = words.next()?;
             (kind == "cgroup2").then(|| PathBuf::from(directory))
         });
         Self { root, known: BTreeMap::new() }

@@ -113,7 +113,8 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
         writeln!(out, "lints: {}", lints.len())?;
         lints.iter().try_for_each(|lint| writeln!(out, "{lint}"))?;
     }
-    let (errors, warnings) = (report.errors().count(), report.warnings().count());
+    let errors = report.errors().count();
+    let warnings = report.warnings().count();
     match report.is_ok() {
         true => writeln!(out, "ok, {} rules", report.rules_loaded)?,
         false => writeln!(out, "{errors} errors, {warnings} warnings, {} valid rules", report.rules_loaded)?,

@@ -158,7 +158,8 @@ impl<W: LineWriter> Delivery<W> {
             match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
                 Ok(Some(queued)) => {
                     if self.deliver(&format(&queued.alert), queued).await.is_break() {
-                        let (output, alerts) = (self.stats.output(), self.shared.queue.len() + 1);
+                        let output = self.stats.output();
+                        let alerts = self.shared.queue.len() + 1;
                         return warn!(output, alerts, "dropped alerts that could not be written before shutdown");
                     }
                 }

@@ -39,7 +39,8 @@ impl UplinkHandle {
 
     /// Queues alerts when there is room. Returns false if the uplink has stopped.
     pub fn send(&self, alerts: Vec<Alert>) -> impl Future<Output = bool> + use<> {
-        let (commands, bulk) = (self.commands.clone(), self.bulk.clone());
+        let commands = self.commands.clone();
+        let bulk = self.bulk.clone();
         async move {
             let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else { return false };
             append(alerts, urgent, bulk);

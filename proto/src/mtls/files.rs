@@ -116,7 +116,8 @@ impl CaVerifiers {
             check_ca(&certificate).map_err(wrong)?;
             roots.add(certificate).map_err(|error| wrong(format!("not a usable CA certificate: {error}")))?;
         }
-        let (roots, provider) = (Arc::new(roots), super::provider());
+        let roots = Arc::new(roots);
+        let provider = super::provider();
         let algorithms = provider.signature_verification_algorithms;
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
             .build()

@@ -97,7 +97,8 @@ pub(super) fn histogram(
     let reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
         for row in rows {
-            let (at, alerts_in_row) = (part.keys[row as usize].0, part.alerts(row));
+            let at = part.keys[row as usize].0;
+            let alerts_in_row = part.alerts(row);
             if with_baseline {
                 *hours.entry(at / HOUR_MS).or_default() += alerts_in_row;
             }

@@ -58,7 +58,8 @@ impl Column {
     }
 
     fn is_one_of(&self, constants: &[String]) -> String {
-        let (sql, constants) = (&self.sql, constants.join(", "));
+        let sql = &self.sql;
+        let constants = constants.join(", ");
         if !self.is_list {
             return format!("{sql} IN ({constants})");
         }

@@ -291,8 +291,10 @@ fn group_alert(group: &FindingGroup) -> Alert {
     let mut hosts = group.spreads.iter().filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
     let first = hosts.next().cloned().unwrap_or_default();
     let is_one_host = group.omitted == 0 && resources.len() == 1 && hosts.all(|host| *host == first);
-    let (moment, priority) = (jiff_timestamp(group.until).strftime("%H:%M:%S.%9f"), group.priority);
-    let (findings, named) = (group.findings_len(), named.join(", "));
+    let moment = jiff_timestamp(group.until).strftime("%H:%M:%S.%9f");
+    let priority = group.priority;
+    let findings = group.findings_len();
+    let named = named.join(", ");
     Alert {
         time,
         rule: group.rule().into(),

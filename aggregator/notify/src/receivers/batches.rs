@@ -171,7 +171,8 @@ pub(crate) fn retryable(error: RequestError) -> DeliveryError {
 pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     let first = items.first().expect("a request has an item");
     let date = document::rfc3339(first.at);
-    let (date, hour) = (date[..10].replace('-', "/"), &date[11..13]);
+    let hour = &date[11..13];
+    let date = date[..10].replace('-', "/");
     let prefix = prefix.trim_matches('/');
     let separator = if prefix.is_empty() { "" } else { "/" };
     let key = format!("{prefix}{separator}{date}/{hour}/{}.json.gz", first.id.replace('/', "-"));

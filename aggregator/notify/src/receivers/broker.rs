@@ -117,7 +117,8 @@ impl Message {
         let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
         // NATS has no subjects that end with a separator.
         subject.truncate(subject[..end].trim_end_matches('.').len());
-        let (alert_id, received_at) = (alert.alert_id.to_string(), alert.received_at);
+        let alert_id = alert.alert_id.to_string();
+        let received_at = alert.received_at;
         Ok(Self { alert_id, received_at, subject, document })
     }
 
@@ -162,7 +163,8 @@ impl<B: Broker> BrokerArchive<B> {
     }
 
     async fn publish(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
-        let (mut messages, mut rejected) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut rejected = Vec::new();
         for alert in alerts {
             match Message::new(alert, &self.subject) {
                 Ok(message) => messages.push(message),

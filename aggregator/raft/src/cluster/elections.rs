@@ -73,7 +73,8 @@ impl Cluster {
 
     /// Takes the second half of the lease, before whose end no follower votes.
     async fn schedule_election(&self, before: &RaftMetrics) {
-        let (raft, lease) = (&self.inner.raft, self.inner.quorum_contact_max);
+        let raft = &self.inner.raft;
+        let lease = self.inner.quorum_contact_max;
         let margin = lease / MARGIN_PARTS;
         let lease_end = tokio::time::sleep(lease / 2 + margin);
         let election = self.survey(before, lease / 2).await.election(lease / 2 - margin);

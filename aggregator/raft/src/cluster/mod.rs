@@ -322,7 +322,8 @@ impl Cluster {
 
     /// Forwards batches to the leader. Stops waiting when it is replaced, because a host without power closes no connection.
     pub async fn forward_batches(&self, leader: (NodeId, Member), batches: &[Batch]) -> Result<Admitted, ProposeError> {
-        let (node, mut metrics) = (leader.0, self.inner.raft.server_metrics());
+        let node = leader.0;
+        let mut metrics = self.inner.raft.server_metrics();
         let replaced = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|current| current != node));
         tokio::select! {
             biased;

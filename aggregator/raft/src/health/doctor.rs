@@ -118,7 +118,8 @@ fn warnings(
     }));
     found.extend(clock_warnings(nodes));
     let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
-    let (answering, needed) = (voters.iter().filter(|node| takes_part(node)).count(), majority(voters.len()));
+    let answering = voters.iter().filter(|node| takes_part(node)).count();
+    let needed = majority(voters.len());
     if answering < needed {
         found.push(format!(
             "no quorum: {answering} of {} voters take part, {needed} are needed: start the others",
@@ -184,7 +185,8 @@ fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
     let wrong = skews.filter(|(_, skew_ms)| skew_ms.abs() > skew_max_ms);
     wrong
         .map(|(node, skew_ms)| {
-            let (seconds, direction) = (skew_ms.abs() / 1000, if skew_ms > 0 { "ahead" } else { "behind" });
+            let seconds = skew_ms.abs() / 1000;
+            let direction = if skew_ms > 0 { "ahead" } else { "behind" };
             format!("the clock of node {node} is {seconds} s {direction}: check its time synchronisation")
         })
         .collect()

@@ -69,7 +69,9 @@ impl LogReader {
         match part {
             Part::InMemory { start, end } => Ok(lock(&self.tail).read(*start, *end, bytes_max)),
             Part::InFile(indexes) => {
-                let (tables, indexes, start) = (self.tables.clone(), indexes.clone(), *indexes.start());
+                let tables = self.tables.clone();
+                let indexes = indexes.clone();
+                let start = *indexes.start();
                 let reading = blocking(move || tables.read(indexes, bytes_max)).await;
                 let entries = reading
                     .unwrap_or(Err(LogError::Stopped))

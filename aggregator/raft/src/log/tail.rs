@@ -135,8 +135,10 @@ impl Tail {
     /// index after `through_max`.
     pub(super) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         let mut bytes = self.sizes_bytes;
-        let (mut points, mut unfinished) = (Vec::new(), None);
-        let (mut step_entries, mut step_bytes) = (0, 0);
+        let mut points = Vec::new();
+        let mut unfinished = None;
+        let mut step_entries = 0;
+        let mut step_bytes = 0;
         for (index, size) in (self.first_index..=through_max).zip(&self.sizes) {
             if bytes <= bytes_kept_max {
                 break;

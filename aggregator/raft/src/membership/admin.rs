@@ -258,7 +258,8 @@ impl Cluster {
         let strength = quorum::strength(after.len());
         let described = format!("{:?}{}", after, if objection.is_some() { ", forced without a quorum" } else { "" });
         written(self.change_members(ChangeMembers::ReplaceAllVoters(after)).await)?;
-        let (before, after) = (format!("voters {before:?}"), format!("voters {described}"));
+        let before = format!("voters {before:?}");
+        let after = format!("voters {described}");
         self.record(by, Change { before: before.into(), after: after.into(), ..change }).await;
         Ok(strength)
     }

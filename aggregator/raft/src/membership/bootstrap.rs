@@ -60,7 +60,8 @@ impl Bootstrap {
             let response = probe_peers(&self.peers, others).await;
             match decide(own, &self.founders, self.may_bootstrap, &response) {
                 Decision::Bootstrap(mut members) => {
-                    let (name, disk) = (self.name.clone(), self.peers.local_node.disk);
+                    let name = self.name.clone();
+                    let disk = self.peers.local_node.disk;
                     members.extend(me.map(|me| (own, Member { name, disk, ..me })));
                     return self.initialize(members).await;
                 }

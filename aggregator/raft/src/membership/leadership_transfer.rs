@@ -97,7 +97,8 @@ impl Cluster {
         // Proposals that were just accepted are on their way to the log.
         tokio::time::sleep(POLL_INTERVAL).await;
         self.wait(CATCH_UP_TIMEOUT, || {
-            let (status, last) = (self.status(), self.inner.log.last_index());
+            let status = self.status();
+            let last = self.inner.log.last_index();
             status.applied_index == last
                 && status.members.iter().any(|known| known.node == target && known.match_index == last)
         })

@@ -93,7 +93,8 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
 /// Checks the manifest and the SHA-256 of a backup, and decodes its snapshot.
 pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), BackupError> {
     let end = file.iter().position(|byte| *byte == b'\n').ok_or(BackupError::Damaged("not a backup file"))?;
-    let (line, snapshot) = (&file[..end], &file[end + 1..]);
+    let line = &file[..end];
+    let snapshot = &file[end + 1..];
     let manifest: Manifest = serde_json::from_slice(line).map_err(|_| BackupError::Damaged("not a backup file"))?;
     if manifest.kind != KIND {
         return Err(BackupError::Damaged("not a backup file"));

@@ -257,7 +257,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let contents = self.contents.take().expect("a builder builds once");
         let meta = contents.meta.clone();
-        let (snapshots, sink) = (self.snapshots.clone(), self.sink.clone());
+        let snapshots = self.snapshots.clone();
+        let sink = self.sink.clone();
         let stored = on_disk(move || {
             sink.flush();
             snapshots.store(&contents)

@@ -231,7 +231,8 @@ impl Connection {
 /// cause.
 fn read_chunks(file: &SnapshotFile, header: Bytes, chunks: &mpsc::Sender<v1::SnapshotChunk>) -> std::io::Result<()> {
     let length = file.len()?;
-    let (mut header, mut offset) = (header, 0);
+    let mut header = header;
+    let mut offset = 0;
     while offset < length {
         let data = Bytes::from(file.read_at(offset, SNAPSHOT_CHUNK_BYTES)?);
         if data.is_empty() {

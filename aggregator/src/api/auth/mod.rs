@@ -197,7 +197,8 @@ pub(super) async fn authorize(
 }
 
 fn check_permission(principal: &Principal, permission: Permission, obeys_scope: bool) -> Result<(), ApiError> {
-    let (name, role) = (permission.name(), permission.role());
+    let name = permission.name();
+    let role = permission.role();
     if !principal.permits(permission) && principal.access.role >= role {
         return Err(ApiError::Forbidden {
             message: format!("tokens do not have permission `{name}`"),
@@ -308,7 +309,8 @@ async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
     if found.is_use_due
         && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
     {
-        let (api, author) = (api.clone(), principal.author.clone());
+        let api = api.clone();
+        let author = principal.author.clone();
         // Not awaited: without a quorum, users can still read.
         actix_web::rt::spawn(async move {
             let change = UserAction::ChangeAccount(AccountChange::Use { user, secret });

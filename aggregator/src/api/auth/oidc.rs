@@ -98,7 +98,8 @@ impl OidcLogin {
 impl Oidc {
     /// Checks the settings. Connects at the first login.
     pub(super) fn new(settings: OidcSettings) -> anyhow::Result<Self> {
-        let (url, ca_file) = (Some(settings.issuer_url.clone()), settings.ca_file.clone());
+        let url = Some(settings.issuer_url.clone());
+        let ca_file = settings.ca_file.clone();
         let http = HttpOptions { url, ca_file, ..HttpOptions::default() }.client(&[])?;
         Ok(Self { settings, http })
     }

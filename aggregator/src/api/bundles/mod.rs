@@ -65,7 +65,8 @@ pub(super) async fn push(
     body: web::Json<rest::NewRuleBundle>,
 ) -> Result<web::Json<rest::RuleBundleAdded>, ApiError> {
     api.operations.catch_up().await?;
-    let (dry_run, reader) = (body.dry_run, api.clone());
+    let dry_run = body.dry_run;
+    let reader = api.clone();
     let (bundle, added) = web::block(move || validate(&reader, &body)).await.map_err(|_| STOPPING)??;
     if !dry_run && !added.unchanged {
         apply(&api, &sender, BundleChange::Push(bundle), "another bundle was pushed meanwhile; push again").await?;

@@ -115,7 +115,9 @@ impl NotificationInfo {
             (None, DeliveryState::Claimed { at, .. }) => (NotificationState::Sending, *at, None),
         };
         let Row { receiver, created_at, attempts, .. } = row;
-        let (receiver, created_at, attempts) = (receiver.clone(), *created_at, *attempts);
+        let receiver = receiver.clone();
+        let created_at = *created_at;
+        let attempts = *attempts;
         Self {
             id,
             receiver,

@@ -82,7 +82,8 @@ impl LoggedNotification {
             }
             PendingContent::RateLimitSummary(summary) => (summary.until, Subject::Rule(summary.rule.clone())),
         };
-        let (receiver, created_at) = (row.receiver.clone(), row.created_at);
+        let receiver = row.receiver.clone();
+        let created_at = row.created_at;
         Self { receiver, about: row.content.about().into(), created_at, attempts: VecDeque::new(), until, subject }
     }
 

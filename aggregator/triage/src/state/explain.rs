@@ -39,7 +39,8 @@ impl State {
         let acknowledged = finding.filter(|finding| finding.acknowledgement(now).is_some()).cloned();
         let inhibited_by = copy.inhibition_sources.source_of(alert, now);
         let window_end = copy.findings.window_end(alert.fingerprint).unwrap_or(now);
-        let (groups, summaries) = (copy.groups.clone(), copy.rate_limit_summaries.clone());
+        let groups = copy.groups.clone();
+        let summaries = copy.rate_limit_summaries.clone();
 
         copy.take_alert(direct_id(alert, Sequence(0)), alert.clone(), policy, &mut effects);
         let outcome = effects.into_iter().find_map(|effect| match effect {

@@ -20,7 +20,8 @@ impl State {
         writeln!(text, "cluster {cluster} at {}", self.now)?;
         self.write_producers(text)?;
         for (fingerprint, window) in self.findings.iter() {
-            let (duplicates, ends_at) = (window.duplicates, window.ends_at);
+            let duplicates = window.duplicates;
+            let ends_at = window.ends_at;
             writeln!(
                 text,
                 "finding {fingerprint:x} first {} duplicates {duplicates} until {ends_at}",
@@ -37,24 +38,33 @@ impl State {
             )?;
         }
         for silence in self.silences() {
-            let (id, state, matchers) = (silence.id, silence.state(self.now).name(), &silence.matchers);
-            let (from, until, alerts) = (silence.starts_at, silence.ends_at, silence.alerts);
+            let id = silence.id;
+            let state = silence.state(self.now).name();
+            let matchers = &silence.matchers;
+            let from = silence.starts_at;
+            let until = silence.ends_at;
+            let alerts = silence.alerts;
             writeln!(text, "silence {id} {state} [{matchers}] {from} to {until}: {alerts} alerts")?;
         }
         self.write_decisions(text)?;
         for (name, user) in self.users() {
-            let (login, sessions, tokens) = (user.login.name(), user.sessions_len(self.now), user.tokens.len());
+            let login = user.login.name();
+            let sessions = user.sessions_len(self.now);
+            let tokens = user.tokens.len();
             writeln!(text, "user {name} {user}, login {login}, {sessions} sessions, {tokens} tokens")?;
         }
         for (name, agent) in self.agents.iter() {
-            let (state, last_heartbeat_at, version) =
-                (agent.state.name(), agent.last_heartbeat_at, &agent.report.version);
+            let state = agent.state.name();
+            let last_heartbeat_at = agent.last_heartbeat_at;
+            let version = &agent.report.version;
             let notified = if agent.is_notified { ", notified" } else { "" };
             writeln!(text, "agent {name} {state}, last heartbeat at {last_heartbeat_at}{notified}, version {version}")?;
         }
         for (name, archive) in self.archives.iter() {
-            let (number, archived) = (archive.cursor.number, archive.archived);
-            let (rejected, missed) = (archive.rejected, archive.missed);
+            let number = archive.cursor.number;
+            let archived = archive.archived;
+            let rejected = archive.rejected;
+            let missed = archive.missed;
             writeln!(text, "archive {name} at {number}: {archived} archived, {rejected} rejected, {missed} missed")?;
         }
         for rollout in self.rule_bundles.iter() {
@@ -71,8 +81,9 @@ impl State {
         }
         self.write_outbox(text)?;
         for (id, dead_letter) in self.dead_letters.iter() {
-            let (receiver, about, reason) =
-                (&dead_letter.row.receiver, dead_letter.row.content.about(), dead_letter.reason.name());
+            let receiver = &dead_letter.row.receiver;
+            let about = dead_letter.row.content.about();
+            let reason = dead_letter.reason.name();
             writeln!(
                 text,
                 "failed {id} to {receiver}: {about}, {reason} at {}: {}",
@@ -89,7 +100,9 @@ impl State {
         for (fingerprint, finding) in self.tracked_findings() {
             match &finding.decision {
                 Some(Decision::Acknowledged(it)) => {
-                    let (owner, ends_at, alerts) = (&it.owner, it.ends_at(), it.alerts);
+                    let owner = &it.owner;
+                    let ends_at = it.ends_at();
+                    let alerts = it.alerts;
                     writeln!(text, "finding {fingerprint:x} acknowledged by {owner} until {ends_at}: {alerts} alerts")?;
                 }
                 Some(Decision::Resolved(it)) => {
@@ -104,7 +117,9 @@ impl State {
         for group in self.groups.iter() {
             let state = if group.is_resting { "idle" } else { "open" };
             let gathered = group.gathered.as_ref().map_or(0, |content| content.findings_len());
-            let (receiver, labels, due) = (&group.receiver, group.labels(), group.due);
+            let receiver = &group.receiver;
+            let labels = group.labels();
+            let due = group.due;
             writeln!(text, "group {labels} for {receiver} {state} until {due}: {gathered} findings")?;
         }
         Ok(())

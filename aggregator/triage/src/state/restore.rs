@@ -85,7 +85,8 @@ impl State {
     }
 
     fn decide(&mut self, ids: Vec<NotificationId>, policy: PendingPolicy) -> usize {
-        let (now, counters) = (self.now, &mut self.counters);
+        let now = self.now;
+        let counters = &mut self.counters;
         for id in &ids {
             self.outbox.update(*id, |row| {
                 let (due, error) = match policy {

@@ -105,7 +105,8 @@ impl State {
     /// gets the new one.
     pub(super) fn message_sent(&mut self, id: NotificationId, row: Row, reference: Text, effects: &mut Vec<Effect>) {
         let Some(finding) = row.content.finding().cloned() else { return };
-        let (fingerprint, received_at) = (finding.alert.fingerprint, finding.received_at);
+        let fingerprint = finding.alert.fingerprint;
+        let received_at = finding.received_at;
         let is_update = matches!(row.content, PendingContent::Update(_));
         let known = self.sent_messages.remove(&(fingerprint, row.receiver.clone()));
         let known = known.filter(|known| known.reference == reference);
@@ -125,7 +126,8 @@ impl State {
             None => {
                 let alerts = 1 + self.findings.duplicates_since(fingerprint, finding.alert_id);
                 let earlier_alerts = self.alerts_of(fingerprint).saturating_sub(alerts);
-                let (sent_at, status_at) = (self.now, received_at);
+                let sent_at = self.now;
+                let status_at = received_at;
                 SentMessage { reference, finding, sent_at, earlier_alerts, status_at, is_closed: false, id }
             }
         };

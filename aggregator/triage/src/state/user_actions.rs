@@ -46,7 +46,8 @@ impl State {
             }
             UserAction::SaveView(view) => {
                 let view = View { owner: author.to_string().into(), ..view };
-                let (name, url) = (view.name.clone(), view.url.clone());
+                let name = view.name.clone();
+                let url = view.url.clone();
                 let before = self.views.save(view)?;
                 Change::new("save view", name, before.map_or_else(Text::default, |view| view.url), url)
             }
@@ -95,7 +96,8 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<Change, UserActionError> {
         let owner = author.to_string().into();
-        let (mut changed, mut subjects) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut subjects = Vec::new();
         for fingerprint in fingerprints {
             let Some(before) = self.tracked_findings.set(*fingerprint, status, &owner, self.now) else { continue };
             if matches!(status, NewStatus::Acknowledged { .. }) {

@@ -7,7 +7,8 @@ use crate::event::{Endpoint, Event, FdKind, HostState, Resources, Role, Text, ki
 /// Returns threads, descriptors, memory and CPU time of the process.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are handled elsewhere or never set")]
 pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    let (event, host) = (view.event, view.event.context.host.as_deref());
+    let event = view.event;
+    let host = view.event.context.host.as_deref();
     let resources = || host?.resources(event);
     let at_exec = event.process.descriptors.as_ref().filter(|_| event.kind == kinds::EXECVE && event.result == Some(0));
     let fd_count = || at_exec.map(|descriptors| descriptors.count.into()).or_else(|| host?.fd_count(event));

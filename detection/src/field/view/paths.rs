@@ -31,7 +31,8 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 /// Returns the path that a call has written, removed or linked to, whichever call it is.
 fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     view.event.result.filter(|result| *result >= 0)?;
-    let (kind, is_written) = (view.event.kind, id == FieldId::FsPathWritten);
+    let kind = view.event.kind;
+    let is_written = id == FieldId::FsPathWritten;
     if is_written
         && (kind == kinds::CREAT || generic::open_flags(view).is_some_and(|flags| flags & generic::WRITE != 0))
     {

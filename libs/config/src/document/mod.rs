@@ -136,7 +136,8 @@ impl Document {
         A: DeserializeOwned + JsonSchema,
         B: DeserializeOwned + JsonSchema,
     {
-        let (first, second) = (keys::<A>(), keys::<B>());
+        let first = keys::<A>();
+        let second = keys::<B>();
         self.check_names(section, first.iter().chain(&second));
         let own = self.read_without(section, &second);
         own.zip(self.read_without(section, &first))
@@ -159,7 +160,8 @@ impl Document {
         A: DeserializeOwned + JsonSchema,
         B: JsonSchema,
     {
-        let (own, others) = (keys::<A>(), keys::<B>());
+        let own = keys::<A>();
+        let others = keys::<B>();
         self.check_names(section, own.iter().chain(&others));
         self.read_without(section, &others)
     }

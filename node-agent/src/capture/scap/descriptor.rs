@@ -94,7 +94,9 @@ pub(super) fn descriptors(mut cursor: Cursor<'_>, sized: bool) -> Result<(i64, V
 }
 
 fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, ScapError> {
-    let (fd, inode, kind) = (entry.i64()?, entry.u64()?, entry.u8()?);
+    let fd = entry.i64()?;
+    let inode = entry.u64()?;
+    let kind = entry.u8()?;
     let target = match kind {
         3 => connection(entry, Cursor::ipv4)?,
         4 => connection(entry, Cursor::ipv6)?,
@@ -119,8 +121,10 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
 type Address<'a> = fn(&mut Cursor<'a>) -> Result<IpAddr, ScapError>;
 
 fn connection<'a>(entry: &mut Cursor<'a>, address: Address<'a>) -> Result<DescriptorTarget, ScapError> {
-    let (source, destination) = (address(entry)?, address(entry)?);
-    let (source_port, destination_port) = (entry.u16()?, entry.u16()?);
+    let source = address(entry)?;
+    let destination = address(entry)?;
+    let source_port = entry.u16()?;
+    let destination_port = entry.u16()?;
     Ok(DescriptorTarget::Connection {
         source: (source, source_port),
         destination: (destination, destination_port),

@@ -93,20 +93,30 @@ pub(super) fn processes(mut cursor: Cursor<'_>, version: u8) -> Result<Vec<Proce
 fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
     let bytes = |entry: &mut Cursor<'_>| entry.counted().map(<[u8]>::to_vec);
     let since = |first: u8| version >= first;
-    let (tid, pid, ptid) = (entry.i64()?, entry.i64()?, entry.i64()?);
+    let tid = entry.i64()?;
+    let pid = entry.i64()?;
+    let ptid = entry.i64()?;
     let sid = if since(6) { entry.i64()? } else { -1 };
     let vpgid = if since(8) { entry.i64()? } else { -1 };
-    let (comm, exe) = (bytes(entry)?, bytes(entry)?);
+    let comm = bytes(entry)?;
+    let exe = bytes(entry)?;
     let exe_path = if since(7) { bytes(entry)? } else { Vec::new() };
-    let (arguments, cwd) = (bytes(entry)?, bytes(entry)?);
-    let (fd_limit, flags, uid, gid) = (entry.i64()?, entry.u32()?, entry.u32()?, entry.u32()?);
-    let (mut memory_kib, mut page_faults) = ([0; 3], [0; 2]);
+    let arguments = bytes(entry)?;
+    let cwd = bytes(entry)?;
+    let fd_limit = entry.i64()?;
+    let flags = entry.u32()?;
+    let uid = entry.u32()?;
+    let gid = entry.u32()?;
+    let mut memory_kib = [0; 3];
+    let mut page_faults = [0; 2];
     if since(2) {
         memory_kib = [entry.u32()?, entry.u32()?, entry.u32()?];
         page_faults = [entry.u64()?, entry.u64()?];
     }
     let environment = if since(3) { bytes(entry)? } else { Vec::new() };
-    let (mut vtid, mut vpid, mut cgroups) = (-1, -1, Vec::new());
+    let mut vtid = -1;
+    let mut vpid = -1;
+    let mut cgroups = Vec::new();
     if since(4) {
         (vtid, vpid, cgroups) = (entry.i64()?, entry.i64()?, bytes(entry)?);
     }

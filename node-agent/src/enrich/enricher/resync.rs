@@ -180,7 +180,8 @@ impl Enricher {
     /// Ignores parents that have exited since the list was created: the new parent is known from the exit event.
     fn correct_parents(&mut self, running: &RunningProcesses) {
         for process in &running.processes {
-            let (id, parent) = (id_of(process), ProcessInstance { pid: process.parent_pid, start_ticks: 0 });
+            let id = id_of(process);
+            let parent = ProcessInstance { pid: process.parent_pid, start_ticks: 0 };
             let differs = self.processes.parent_of(id).is_some_and(|known| known.pid != parent.pid);
             if differs && (parent.pid == 0 || self.processes.is_running(parent)) {
                 self.resync.corrections.parents += 1;

@@ -49,7 +49,9 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
 }
 
 fn ip_name(table: &Path, inode: &str) -> Option<String> {
-    let (mut header, mut found, mut listening) = (None, None, Vec::new());
+    let mut header = None;
+    let mut found = None;
+    let mut listening = Vec::new();
     for line in lines(table)? {
         let columns: Vec<&str> = line.split_whitespace().take(IP_INODE_COLUMN + 1).collect();
         if header.is_none() {
@@ -68,7 +70,8 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
     let text = format!("{}\n{}\n", header?, found?);
     let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info()).ok()?.0;
     let entry = entries.into_iter().next()?;
-    let (local, remote) = (entry.local_address, entry.remote_address);
+    let local = entry.local_address;
+    let remote = entry.remote_address;
     let is_server = listening.iter().any(|port| u16::from_str_radix(port, 16) == Ok(local.port()));
     let text = |end: std::net::SocketAddr| format!("{}:{}", end.ip().to_canonical(), end.port());
     Some(match (entry.state == TcpState::Listen || remote.port() == 0, is_server) {

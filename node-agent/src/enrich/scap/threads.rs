@@ -52,7 +52,9 @@ impl Threads {
     /// Adds a thread to its process and its parent. An unknown parent is treated as none.
     fn link(&mut self, tid: i64) {
         let Some(thread) = self.get(tid).filter(|thread| !thread.is_unplaced()) else { return };
-        let (pid, ptid, first) = (thread.pid, thread.ptid, thread.pid == 1 || thread.process.virtual_pid == 1);
+        let pid = thread.pid;
+        let ptid = thread.ptid;
+        let first = thread.pid == 1 || thread.process.virtual_pid == 1;
         if first && !self.processes.contains_key(&pid) {
             self.reapers.insert(pid);
         }
@@ -76,7 +78,8 @@ impl Threads {
     /// Removes a thread from its process and its parent, before it is replaced or moved.
     fn unlink(&mut self, tid: i64) {
         let Some(thread) = self.get(tid) else { return };
-        let (pid, ptid) = (thread.pid, thread.ptid);
+        let pid = thread.pid;
+        let ptid = thread.ptid;
         for (index, key) in [(&mut self.processes, pid), (&mut self.children, ptid)] {
             if let Some(members) = index.get_mut(&key) {
                 members.remove(&tid);
@@ -163,7 +166,8 @@ impl Threads {
             return;
         }
         thread.has_exited = true;
-        let (pid, main) = (thread.pid, thread.is_main());
+        let pid = thread.pid;
+        let main = thread.is_main();
         if let Some(children) = self.children.remove(&tid) {
             self.reparent(tid, children);
         }

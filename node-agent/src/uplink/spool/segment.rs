@@ -215,7 +215,8 @@ struct Scan {
 
 /// Reads all records, skips damaged ones, and returns the end of the last complete one.
 fn scan(bytes: &[u8], first: Sequence) -> Scan {
-    let (mut end, mut offset) = (first, 0);
+    let mut end = first;
+    let mut offset = 0;
     loop {
         match record::parse(&bytes[offset..]) {
             Parsed::Record(record) if record.sequence >= end => {

@@ -91,7 +91,8 @@ impl AwsOptions {
         let url = url.to_string().trim_end_matches('/').to_owned();
         // AWS rejects its own headers if they are not signed.
         let headers = http.headers.iter().map(|(name, value)| (name.to_lowercase(), value.clone())).collect();
-        let (ca_file, proxy_url) = (http.ca_file, http.proxy_url);
+        let ca_file = http.ca_file;
+        let proxy_url = http.proxy_url;
         let credentials = CredentialSource {
             credentials_file: self.credentials_file,
             role_arn: self.role_arn,

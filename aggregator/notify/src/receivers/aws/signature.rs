@@ -60,7 +60,8 @@ pub(super) fn sign(
     let key = [date, region, service, "aws4_request"]
         .iter()
         .fold(secret.into_bytes(), |key, part| hmac(&key, part).as_ref().to_vec());
-    let (id, signature) = (&credentials.access_key_id, hex(hmac(&key, &text)));
+    let id = &credentials.access_key_id;
+    let signature = hex(hmac(&key, &text));
     let value = format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
     headers.insert("authorization".to_owned(), value);
 }

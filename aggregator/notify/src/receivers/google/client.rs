@@ -76,8 +76,10 @@ impl GoogleOptions {
             let read = ServiceAccount::read(path);
             read.map_err(|error| OptionError { key: "credentials_file", reason: format!("{error:#}") })?;
         }
-        let (client, url) = (http.client(&["authorization"])?, http.url()?);
-        let (ca_file, proxy_url) = (http.ca_file, http.proxy_url);
+        let client = http.client(&["authorization"])?;
+        let url = http.url()?;
+        let ca_file = http.ca_file;
+        let proxy_url = http.proxy_url;
         let http = HttpOptions { ca_file, proxy_url, ..HttpOptions::default() };
         let tokens = TokenSource { key_file, http, cached: None.into() };
         Ok(GoogleClient { http: client, url, tokens })
@@ -160,7 +162,8 @@ impl ServiceAccount {
     /// Signs the request for a token (RFC 7523).
     fn assertion(&self, now: Timestamp) -> anyhow::Result<String> {
         let header = json!({"alg": "RS256", "typ": "JWT", "kid": self.private_key_id});
-        let (issued_at, expires_at) = (now.as_second(), now.as_second() + 3600);
+        let issued_at = now.as_second();
+        let expires_at = now.as_second() + 3600;
         let claims = json!({
             "iss": self.client_email, "scope": SCOPE, "aud": self.token_uri, "iat": issued_at, "exp": expires_at,
         });

@@ -57,7 +57,8 @@ impl Service for Bucket {
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let (name, content) = object(&self.prefix, items);
-            let (bucket, name) = (percent_encode(&self.name), percent_encode(&name));
+            let bucket = percent_encode(&self.name);
+            let name = percent_encode(&name);
             let path = format!("/upload/storage/v1/b/{bucket}/o?uploadType=media&name={name}");
             self.client.post(&path, "application/gzip", content).await?;
             Ok(Vec::new())

@@ -74,7 +74,8 @@ impl RedisArchive {
         let documents = alerts.iter().flat_map(|alert| [alert.alert_id.to_string(), document::render_archived(alert)]);
         let documents: Vec<String> = documents.collect();
         // In a cluster, the part in braces places both keys on the same node.
-        let (ids, max_length) = (format!("{{{}}}:last_batch", self.key), self.max_length.to_string());
+        let ids = format!("{{{}}}:last_batch", self.key);
+        let max_length = self.max_length.to_string();
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;

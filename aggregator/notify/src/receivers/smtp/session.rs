@@ -69,7 +69,8 @@ impl<S: Connection> Session<S> {
     pub(super) async fn log_in(&mut self, hello: &str, credentials: Option<&Credentials>) -> anyhow::Result<()> {
         let extensions = self.command(hello).await?.expect("EHLO")?;
         let Some(credentials) = credentials else { return Ok(()) };
-        let (username, password) = (&credentials.username, credentials.password()?);
+        let username = &credentials.username;
+        let password = credentials.password()?;
         let mechanisms = extensions.lines.iter().find(|line| line.starts_with("AUTH"));
         let supports = |name| mechanisms.is_some_and(|line| line.split([' ', '=']).any(|mechanism| mechanism == name));
         let reply = if supports("LOGIN") && !supports("PLAIN") {

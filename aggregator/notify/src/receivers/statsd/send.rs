@@ -24,7 +24,8 @@ pub(super) struct Statsd {
 
 impl Statsd {
     fn line(&self, alert: &Alert, count: u64) -> String {
-        let (metric, priority) = (&self.metric, alert.priority.name().to_lowercase());
+        let metric = &self.metric;
+        let priority = alert.priority.name().to_lowercase();
         if !self.has_tags {
             return format!("{metric}.{priority}.{}:{count}|c", word(&alert.rule));
         }

@@ -16,7 +16,8 @@ const KEYS: [(&str, &str); 6] = [
 pub(super) fn render(alert: &Alert, id: &str) -> String {
     let rule = escape_header(&alert.rule);
     let version = env!("CARGO_PKG_VERSION");
-    let (severity, milliseconds) = (severity(alert.priority), alert.time.0 / 1_000_000);
+    let severity = severity(alert.priority);
+    let milliseconds = alert.time.0 / 1_000_000;
     let mut line = format!(
         "CEF:0|Tiercel|Tiercel|{version}|{rule}|{rule}|{severity}|externalId={} start={milliseconds} cat={}",
         escape(id),

@@ -92,7 +92,8 @@ impl Receiver for Syslog {
 impl Notifier for Syslog {
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            let (alert, id) = (document::as_alert(notification), notification.key.to_string());
+            let alert = document::as_alert(notification);
+            let id = notification.key.to_string();
             let message = render(self.facility, self.format, &alert, &id, document::render(notification));
             if self.is_too_long(&message) {
                 return Err(DeliveryError::Permanent { source: anyhow::Error::msg(TOO_LONG) });

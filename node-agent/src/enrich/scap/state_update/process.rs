@@ -90,7 +90,8 @@ fn child_returned(state: &mut CaptureState, call: Call<'_>) {
     }
     let flags = call.word("flags").unwrap_or(0);
     let thread = flags & clone::THREAD != 0;
-    let (pid, ptid) = (call.number("pid").unwrap_or(0), call.number("ptid").unwrap_or(0));
+    let pid = call.number("pid").unwrap_or(0);
+    let ptid = call.number("ptid").unwrap_or(0);
     let virtual_pid = call.number("vpid");
     let vtid = call.number("vtid").filter(|_| virtual_pid.is_some()).unwrap_or(tid);
     let source = if thread { pid } else { ptid };
@@ -240,7 +241,8 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
         let name = name("filename");
         return Some(if name == NONE { name.into() } else { join(state.threads.cwd(call.event.tid), &name).into() });
     }
-    let (name, dirfd) = (name("pathname"), entry.number("dirfd").unwrap_or(0));
+    let name = name("pathname");
+    let dirfd = entry.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
     Some(match entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
         _ if directory == UNKNOWN_DIRECTORY => NONE.to_owned(),
@@ -369,7 +371,8 @@ pub(super) fn controlled(state: &mut CaptureState, call: Call<'_>) {
 pub(super) fn account_changed(state: &mut CaptureState, call: Call<'_>) {
     let text = |name: &str| call.text(name).unwrap_or_default();
     let container = text("container_id");
-    let (user, group) = (call.word("uid").unwrap_or(u32::MAX), call.word("gid").unwrap_or(u32::MAX));
+    let user = call.word("uid").unwrap_or(u32::MAX);
+    let group = call.word("gid").unwrap_or(u32::MAX);
     match call.row.name {
         "useradded" => state.accounts.add_user(&container, user, &text("name"), &text("home"), &text("shell")),
         "userdeleted" => state.accounts.remove_user(&container, user),
