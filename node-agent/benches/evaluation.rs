@@ -1,4 +1,4 @@
-//! Measures the evaluation of real events on one core, by the number of rules, the stages from record to verdict, and
+//! Measures the evaluation of real events on one core, by the number of rules, the stages from record to alert, and
 //! the replay of capture files.
 //!
 //! `cargo bench -p tiercel-agent --bench evaluation`. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and generated

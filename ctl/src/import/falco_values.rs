@@ -9,9 +9,10 @@ use super::{falcosidekick, parse};
 const SECRET: &str = "tiercel-receivers";
 
 /// Values that have the same meaning in our chart.
-const UNCHANGED: [&str; 9] = [
+const UNCHANGED: [&str; 10] = [
     "images",
     "customRules",
+    "ruleBundles",
     "agent",
     "aggregator",
     "ingress",
@@ -34,7 +35,10 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     if source["falco"]["grpc"]["unixSocketPath"] == "" {
         set(&mut target, "agent.config.outputs.grpc.listen", "0.0.0.0:5060".into());
     }
-    if let Some(config) = values.get("falcosidekick.config") {
+    convert_ingress(&source["falcosidekick"]["webui"]["ingress"], converter, &mut target);
+    if let Some(config) = values.get("falcosidekick.config").filter(|_| source["falcosidekick"]["enabled"] == false) {
+        converter.leave_out(&config.path, "`falcosidekick.enabled` is false");
+    } else if let Some(config) = values.get("falcosidekick.config") {
         let config = falcosidekick::convert_section(&Section::root(config.value), converter)?;
         for section in Section::root(&config).children() {
             set(&mut target, &format!("aggregator.config.{}", section.path), section.value.clone());
@@ -55,4 +59,16 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     }
     converter.leave_out_rest(&values, &json!({"else": "unknown value"}));
     Ok(target)
+}
+
+/// Falco's chart has lists where ours has one host.
+fn convert_ingress(ingress: &Value, converter: &mut Converter, target: &mut Value) {
+    for (name, value) in [("host", &ingress["hosts"][0]["host"]), ("tlsSecretName", &ingress["tls"][0]["secretName"])] {
+        if value.is_string() && target.pointer(&format!("/ingress/{name}")).is_none() {
+            set(target, &format!("ingress.{name}"), value.clone());
+        }
+    }
+    if ingress["hosts"].get(1).is_some() {
+        converter.leave_out("falcosidekick.webui.ingress.hosts", "only the first one is used");
+    }
 }

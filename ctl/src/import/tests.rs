@@ -78,6 +78,22 @@ falcoctl: {artifact: {install: {enabled: false}}}
 }
 
 #[test]
+fn values_of_falco_without_effect_are_listed() {
+    check(
+        FalcoValues,
+        "
+rbac: {create: false}
+falco: {grpc: {enabeld: true}}
+falcosidekick:
+  enabled: false
+  config: {slack: {webhookurl: https://hooks.slack.com/services/SECRET}}
+  webui: {ingress: {hosts: [{host: a.example.org}, {host: b.example.org}], tls: [{secretName: tls}]}}
+",
+        expect![[""]],
+    );
+}
+
+#[test]
 fn minimum_priority_of_an_output_becomes_a_route() {
     check(
         Falcosidekick,

@@ -22,7 +22,7 @@ ruleBundles: {publicKeys: []}
 agent:
   # Keys of agent.yaml, such as {outputs: {stdout: {format: json}}}.
   config: {}
-  # 60 MiB are used on an idle node. There is no CPU limit, because a throttled agent drops events.
+  # 30 MiB are used on an idle node. There is no CPU limit, because a throttled agent drops events.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
@@ -85,6 +85,8 @@ networkPolicy: {enabled: true}
 
 # For the Prometheus Operator and the sidecar of Grafana. `labels` are those that they select.
 monitoring:
-  serviceMonitor: {enabled: false, labels: {}, interval: 30s}
-  prometheusRule: {enabled: false, labels: {}}
+  # Also accepts `scrapeTimeout`.
+  serviceMonitor: {enabled: false, labels: {}, interval: 30s, relabelings: []}
+  # `runbookUrl` is where you publish this chapter of the manual.
+  prometheusRule: {enabled: false, labels: {}, runbookUrl: docs/alerts.md}
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}

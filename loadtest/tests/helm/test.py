@@ -14,9 +14,19 @@ OLD_VERSIONS = ["1.28", "1.29"]
 APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
 ERRORS = {
     "falco: {jsonOutput: true}": "unknown value falco.jsonOutput; did you mean falco.json_output?",
+    "falco: {grpc: {enabeld: true}}": "did you mean falco.grpc.enabled?",
+    "serviceMonitor: {craete: true}": "did you mean serviceMonitor.create?",
     "tolerationz: []": "unknown value tolerationz; did you mean tolerations?",
     "falcosidekick: {webui: {user: admin}}": "must be NAME:PASSWORD",
     "aggregator: {replicas: 2}": "must be one of 1, 3, 5",
+}
+# Values, and a text in the manifests or in the notes.
+OUTPUTS = {
+    "rbac: {create: false}": "the chart creates its own roles",
+    "falcosidekick: {enabled: false, config: {slack: {webhookurl: x}}}": "`falcosidekick.enabled` is false",
+    "falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{secretName: b}]}}}": "{hosts: [a], secretName: b}",
+    "falco: {program_output: {enabled: true, program: jq .}}": "without jq and curl",
+    "monitoring: {prometheusRule: {enabled: true, runbookUrl: 'https://wiki/a'}}": "runbook_url: https://wiki/a#tiercel",
 }
 
 root = Path(sys.argv[1])
@@ -24,8 +34,8 @@ chart = root / "deploy/helm/tiercel"
 schemas = {name: yaml.safe_load((root / f"deploy/config/{name}.schema.json").read_text()) for name in ["agent", "aggregator"]}
 
 
-def render(values, *arguments):
-    command = ["helm", "template", "falco", chart, "--namespace", "falco", "--values", "-", *arguments]
+def render(values, *arguments, verb="template"):
+    command = ["helm", verb, "falco", chart, "--namespace", "falco", "--values", "-", *arguments]
     return subprocess.run(command, input=values, capture_output=True, text=True)
 
 
@@ -59,5 +69,8 @@ subprocess.run(["helm", "lint", "--strict", "--quiet", chart], check=True)
 for values, expected in ERRORS.items():
     if expected not in (error := render(values).stderr):
         failures.append(f"{values}: expected `{expected}`, found `{error}`")
+for values, expected in OUTPUTS.items():
+    if expected not in (result := render(values, "--dry-run=client", verb="install")).stdout:
+        failures.append(f"{values}: expected `{expected}` {result.stderr}")
 print(f"{len(checked)} manifests", *failures, sep="\n")
 sys.exit(bool(failures))

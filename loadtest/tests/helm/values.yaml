@@ -60,7 +60,7 @@ web UI behind an ingress:
         ingressClassName: nginx
         annotations: {cert-manager.io/cluster-issuer: letsencrypt}
         hosts: [{host: falco.example.org, paths: [{path: /}]}]
-  ingress: {host: falco.example.org, tlsSecretName: falco-tls}
+        tls: [{secretName: falco-tls, hosts: [falco.example.org]}]
 outputs of the agent:
   falco:
     stdout_output: {enabled: false}
@@ -73,6 +73,7 @@ copied from earlier versions of the chart:
   falcotalon: {enabled: false}
   falco: {syscall_buf_size_preset: 4, metadata_download: {max_mb: 100}, container_engines: {docker: {enabled: false}}}
 values of this chart:
+  agent: {config: {kubernetes_audit: {webhook: {listen: "0.0.0.0:9765"}}}}
   aggregator:
     replicas: 1
     persistence: {enabled: false}

@@ -10,6 +10,17 @@ Converts values of Falco's chart to those of this chart, by the rules in falco-v
   {{- include "tiercel.convertSection" (dict "path" "" "section" .Values "else" "" "state" $state) }}
   {{- $_ := mergeOverwrite .Values $state.result }}
   {{- $_ := set .Values "notes" $state.notes }}
+  {{- with ((.Values.falcosidekick).webui).ingress }}
+    {{- with .hosts }}{{ $_ := merge $.Values.ingress (dict "host" (first .).host) }}{{ end }}
+    {{- with .tls }}{{ $_ := merge $.Values.ingress (dict "tlsSecretName" (first .).secretName) }}{{ end }}
+    {{- if gt (len (default list .hosts)) 1 }}
+      {{- $_ := set $state.notes "only the first one is used" (list "falcosidekick.webui.ingress.hosts") }}
+    {{- end }}
+  {{- end }}
+  {{- if and (.Values.falcosidekick).config (eq (toString .Values.falcosidekick.enabled) "false") }}
+    {{- $_ := unset .Values.falcosidekick "config" }}
+    {{- $_ := set $state.notes "`falcosidekick.enabled` is false" (list "falcosidekick.config") }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
@@ -24,12 +35,12 @@ Converts values of Falco's chart to those of this chart, by the rules in falco-v
     {{- $rule = ternary (get $rule $text) (get $rule "else") (hasKey $rule $text) }}
   {{- end }}
   {{- if hasKey $.state.rules $path }}
-    {{- include "tiercel.convertValue" (dict "path" $path "value" $value "rule" $rule "state" $.state) }}
+    {{- include "tiercel.convertValue" (dict "path" $path "value" $value "rule" $rule "isChosen" (kindIs "map" (get $.state.rules $path)) "state" $.state) }}
   {{- else if and (kindIs "map" $value) (or $hasElse (contains (printf "\n%s." $path) $.state.names)) }}
     {{- include "tiercel.convertSection" (dict "path" (printf "%s." $path) "section" $value "else" $else "hasElse" $hasElse "state" $.state) }}
   {{- else if $hasElse }}
     {{- include "tiercel.convertValue" (dict "path" $path "value" $value "rule" $else "state" $.state) }}
-  {{- else }}
+  {{- else if not (kindIs "invalid" $value) }}
     {{- include "tiercel.unknownValue" (dict "path" $path "rules" $.state.rules) }}
   {{- end }}
 {{- end }}
@@ -37,7 +48,7 @@ Converts values of Falco's chart to those of this chart, by the rules in falco-v
 
 {{- define "tiercel.convertValue" -}}
 {{- if hasPrefix "- " .rule }}
-  {{- if .value }}
+  {{- if or .value (and .isChosen (kindIs "bool" .value)) }}
     {{- $reason := trimPrefix "- " .rule }}
     {{- $_ := set .state.notes $reason (append (get .state.notes $reason | default list) .path) }}
   {{- end }}

@@ -40,3 +40,8 @@ securityContext:
   fsGroupChangePolicy: OnRootMismatch
   {{- end }}
 {{- end }}
+
+{{/* The port of the agents for audit events, or nothing. */}}
+{{- define "tiercel.auditPort" -}}
+{{- dig "kubernetes_audit" "webhook" "listen" "" .Values.agent.config | splitList ":" | last }}
+{{- end }}

@@ -206,6 +206,17 @@ spec:
   clusterIP: None
   selector: {{- include "tiercel.selector" (list "agent" .) | nindent 4 }}
   ports: [{name: metrics, port: 8765}]
+{{- with include "tiercel.auditPort" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tiercel.name" $ }}-audit
+  labels: {{- $labels | nindent 4 }}
+spec:
+  selector: {{- include "tiercel.selector" (list "agent" $) | nindent 4 }}
+  ports: [{name: audit, port: {{ . }}}]
+{{- end }}
 {{- if $grpc.tls }}
 ---
 apiVersion: v1

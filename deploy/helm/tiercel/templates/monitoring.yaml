@@ -12,7 +12,7 @@ spec:
   selector:
     matchLabels: {{- include "tiercel.selector" (list $component $) | nindent 6 }}
   endpoints:
-    - {port: {{ $port }}, interval: {{ $.Values.monitoring.serviceMonitor.interval }}}
+    - {{ set (pick $.Values.monitoring.serviceMonitor "interval" "scrapeTimeout" "relabelings") "port" $port | toJson }}
 ---
 {{- end }}
 {{- end }}
@@ -25,7 +25,7 @@ metadata:
   name: {{ $name }}
   labels: {{- merge (include "tiercel.labels" (list "aggregator" $) | fromYaml) .labels | toYaml | nindent 4 }}
 spec:
-  {{- $.Files.Get "prometheus-rules.yaml" | nindent 2 }}
+  {{- $.Files.Get "prometheus-rules.yaml" | replace "docs/alerts.md" .runbookUrl | nindent 2 }}
 ---
 {{- end }}
 {{- end }}

@@ -26,7 +26,7 @@ spec:
   podSelector:
     matchLabels: {{- include "tiercel.selector" (list "agent" .) | nindent 6 }}
   ingress:
-    - ports: [{port: 8765}, {port: 5060}]
+    - ports: [{port: 8765}, {port: 5060}{{ with include "tiercel.auditPort" . }}, {port: {{ . }}}{{ end }}]
 ---
 {{- end }}
 {{- with .Values.ingress }}
