@@ -125,7 +125,7 @@ async fn serve(config: Config, file: &Path, consensus: &Handle, ingest: &Handle)
     // The file applies only until the cluster has a version.
     let current = CurrentConfig::new(config.shared.clone());
     config_sync::use_version(&cluster, &current, false).await;
-    let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()));
+    let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), Some(history.clone()));
     serve_peers(&cluster, listeners.raft, &credentials, &submitter, consensus)?;
     let agents = serve_agents(&submitter, listeners.ingest, &credentials, agent_ca.clone(), ingest)?;
     start_background_tasks(&config, file, &cluster, &submitter, &agents, ingest)?;

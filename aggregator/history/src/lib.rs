@@ -49,7 +49,7 @@ use record::HistoryRecord;
 use store::Store;
 use writer::WriterCounters;
 
-use tiercel_raft::{AlertSink, wall_clock};
+use tiercel_raft::AlertSink;
 use tiercel_triage::{ArchiveCursor, Record, Sender};
 
 /// File name in `data_dir`.
@@ -58,10 +58,6 @@ pub const FILE_NAME: &str = "history.redb";
 /// How long a snapshot waits for the history. After a snapshot the log entries are purged, and alerts missing in the
 /// history are lost. But waiting without a limit for a broken disk would let the log grow forever.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// How far the state machine may fall behind to wait for the history. The leader does not wait for a follower, which keeps
-/// the committed entries in memory meanwhile.
-const LAG_MAX: Duration = Duration::from_secs(10);
 
 /// Statistics of the history and its writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -127,6 +123,11 @@ impl History {
         self.queue.push(records);
     }
 
+    /// Returns whether the writer works but is far behind, so that further alerts would soon be dropped.
+    pub fn is_congested(&self) -> bool {
+        self.queue.is_congested(Instant::now())
+    }
+
     /// Returns the files of this node, for searches.
     pub fn backend(&self) -> Arc<dyn Backend> {
         self.store.clone()
@@ -186,10 +187,6 @@ impl History {
 impl AlertSink for History {
     fn record(&self, log_index: u64, records: Vec<Record>) {
         self.append(log_index, records);
-    }
-
-    fn is_congested(&self, next: &Record) -> bool {
-        self.queue.is_congested(Instant::now()) && wall_clock() < next.received_at.plus(LAG_MAX)
     }
 
     fn flush(&self) {

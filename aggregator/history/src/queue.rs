@@ -42,7 +42,7 @@ struct QueueState {
     awaited_batches: u64,
     /// Whether the last batch was dropped.
     is_dropping: bool,
-    /// When the queue became three quarters full, or the writer last took records from such a queue.
+    /// When the queue became half full, or the writer last took records from such a queue.
     congested_at: Option<Instant>,
     closed: bool,
 }
@@ -83,9 +83,9 @@ impl Queue {
         }
         state.queued_records += batch.len();
         if self.is_half_full(&state) {
+            state.congested_at.get_or_insert_with(Instant::now);
             self.hurry.notify_all();
         }
-        state.congested_at = state.congested_at.or_else(|| self.is_nearly_full(&state).then(Instant::now));
         state.accepted_batches += 1;
         state.batches.push_back(batch);
         drop(state);
@@ -111,7 +111,7 @@ impl Queue {
             state.taken_batches += 1;
             taken.extend(batch);
         }
-        state.congested_at = self.is_nearly_full(&state).then(Instant::now);
+        state.congested_at = self.is_half_full(&state).then(Instant::now);
         drop(state);
         self.changed.notify_all();
         Some(taken)
@@ -126,13 +126,9 @@ impl Queue {
         drop(self.hurry.wait_timeout_while(self.lock(), interval, may_rest));
     }
 
-    /// Returns whether the queue is nearly full although the writer works.
+    /// Returns whether the queue is half full although the writer works.
     pub(super) fn is_congested(&self, now: Instant) -> bool {
         self.lock().congested_at.is_some_and(|since| now < since + STALL_MAX)
-    }
-
-    fn is_nearly_full(&self, state: &QueueState) -> bool {
-        state.queued_records > self.records_max / 4 * 3
     }
 
     fn is_half_full(&self, state: &QueueState) -> bool {

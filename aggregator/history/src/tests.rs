@@ -620,7 +620,7 @@ fn full_queue_delays_its_caller_only_once() {
 
 #[test]
 fn queue_is_congested_before_it_drops_unless_the_writer_has_stalled() {
-    let queue = Queue::with_bound(48);
+    let queue = Queue::with_bound(64);
     let start = Instant::now();
     (0..3).for_each(|_| queue.push(ten()));
     assert!(!queue.is_congested(start));

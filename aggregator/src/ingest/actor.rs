@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::batcher::{Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency};
 use super::proposer::Proposer;
 use super::stats::{Counts, add};
+use tiercel_history::History;
 use tiercel_raft::{Admitted, ProposeError};
 use tiercel_triage::Batch;
 
@@ -49,18 +50,22 @@ pub(super) struct BatcherActor {
     batcher: Batcher<ReplyHandle>,
     proposer: Proposer,
     counts: Arc<Counts>,
+    history: Option<Arc<History>>,
     drains: Vec<oneshot::Sender<()>>,
     /// Whether a timer for [`Flush`] is set.
     will_flush: bool,
 }
 
 impl BatcherActor {
-    pub(super) fn new(proposer: Proposer, counts: Arc<Counts>) -> Self {
-        Self { batcher: Batcher::new(), proposer, counts, drains: Vec::new(), will_flush: false }
+    pub(super) fn new(proposer: Proposer, counts: Arc<Counts>, history: Option<Arc<History>>) -> Self {
+        Self { batcher: Batcher::new(), proposer, counts, history, drains: Vec::new(), will_flush: false }
     }
 
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        let in_flight_max = if self.proposer.leads() { LEADING_IN_FLIGHT_MAX } else { FOLLOWING_IN_FLIGHT_MAX };
+        let leads = self.proposer.leads();
+        // Archives read the history of the leader. Agents keep their alerts until it has room for them.
+        self.batcher.set_paused(leads && self.history.as_deref().is_some_and(History::is_congested));
+        let in_flight_max = if leads { LEADING_IN_FLIGHT_MAX } else { FOLLOWING_IN_FLIGHT_MAX };
         while let Some((urgency, taken)) = self.batcher.take(in_flight_max, Instant::now()) {
             self.propose(urgency, taken, ctx);
         }

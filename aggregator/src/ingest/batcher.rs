@@ -56,6 +56,7 @@ struct Queue<T> {
     /// Total of all pending submissions.
     load: Load,
     in_flight: usize,
+    is_paused: bool,
 }
 
 /// Batches submitted together.
@@ -94,6 +95,11 @@ impl<T> Batcher<T> {
         [Urgency::Urgent, Urgency::Normal].into_iter().find_map(take)
     }
 
+    /// Holds back all alerts except critical ones, or stops doing so.
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        self.normal.is_paused = is_paused;
+    }
+
     /// Marks one proposal as finished.
     pub(super) fn finished(&mut self, urgency: Urgency) {
         self.queue(urgency).in_flight -= 1;
@@ -123,7 +129,7 @@ impl<T> Batcher<T> {
 
 impl<T> Queue<T> {
     fn new(linger: Duration, bytes_max: usize) -> Self {
-        Self { linger, bytes_max, pending: VecDeque::new(), load: Load::default(), in_flight: 0 }
+        Self { linger, bytes_max, pending: VecDeque::new(), load: Load::default(), in_flight: 0, is_paused: false }
     }
 
     fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
@@ -138,7 +144,7 @@ impl<T> Queue<T> {
     }
 
     fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<Vec<Submission<T>>> {
-        if self.pending.is_empty() || self.in_flight >= in_flight_max || !self.is_due(now) {
+        if self.is_paused || self.pending.is_empty() || self.in_flight >= in_flight_max || !self.is_due(now) {
             return None;
         }
         let mut taken = Vec::new();
@@ -158,7 +164,7 @@ impl<T> Queue<T> {
 
     fn due_in(&self, now: Instant) -> Option<Duration> {
         let first = self.pending.front()?;
-        Some((first.came_at + self.linger).saturating_duration_since(now))
+        Some(if self.is_paused { self.linger } else { (first.came_at + self.linger).saturating_duration_since(now) })
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -291,6 +297,20 @@ mod tests {
         batcher.add(4, batch(Lane::Critical, 1), now + LINGER).unwrap();
         assert_eq!(handles(batcher.take(4, now + LINGER)), [4]);
         assert_eq!(handles(batcher.take(4, now + LINGER)), [2]);
+    }
+
+    #[test]
+    fn pause_holds_back_all_but_critical_submissions() {
+        let now = Instant::now();
+        let mut batcher = Batcher::new();
+        batcher.set_paused(true);
+        batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
+        batcher.add(2, batch(Lane::Critical, 1), now).unwrap();
+        assert_eq!(handles(batcher.take(4, now)), [2]);
+        assert!(batcher.take(4, now + LINGER).is_none());
+        assert_eq!(batcher.due_in(now + LINGER), Some(LINGER), "the timer continues");
+        batcher.set_paused(false);
+        assert_eq!(handles(batcher.take(4, now + LINGER)), [1]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::proposer::Proposer;
 use super::rules::RuleRequests;
 use super::stats::{Counts, IngestStats, add};
 use crate::no_quorum::NoQuorumNotifier;
+use tiercel_history::History;
 use tiercel_raft::{Admitted, Cluster, ProposalForwarding, ProposeError};
 use tiercel_triage::{Batch, HeartbeatReport};
 
@@ -33,20 +34,25 @@ pub struct AlertSubmitter {
     pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
 
-/// Starts the batcher on a thread of its own.
-pub fn start(cluster: Cluster, parser: Parser) -> AlertSubmitter {
-    start_in(&Arbiter::new().handle(), cluster, parser)
+/// Starts the batcher on a thread of its own. On the leader, it waits while `history` is congested.
+pub fn start(cluster: Cluster, parser: Parser, history: Option<Arc<History>>) -> AlertSubmitter {
+    start_in(&Arbiter::new().handle(), cluster, parser, history)
 }
 
 /// Starts the batcher on this arbiter.
-pub fn start_in(arbiter: &ArbiterHandle, cluster: Cluster, parser: Parser) -> AlertSubmitter {
+pub fn start_in(
+    arbiter: &ArbiterHandle,
+    cluster: Cluster,
+    parser: Parser,
+    history: Option<Arc<History>>,
+) -> AlertSubmitter {
     let counts = Arc::new(Counts::default());
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
     let no_quorum = Arc::new(NoQuorumNotifier::new(config.clone()));
     let proposer =
         Proposer { cluster: cluster.clone(), config, no_quorum: no_quorum.clone(), heartbeats: heartbeats.clone() };
-    let actor = BatcherActor::new(proposer, counts.clone());
+    let actor = BatcherActor::new(proposer, counts.clone(), history);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
     let parser = Arc::new(parser);
     let rule_requests = RuleRequests::default();

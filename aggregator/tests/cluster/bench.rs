@@ -191,7 +191,7 @@ impl Bench {
             })
         };
         let cluster = cluster.await.unwrap();
-        let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()));
+        let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
         let stop = CancellationToken::new();
         {
             let _entered = runtime.enter();

@@ -108,7 +108,7 @@ impl Node {
         let power = CancellationToken::new();
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig { policy: POLICY, receivers, ..route().into() });
-        let submitter = ingest::start_in(&Arbiter::current(), cluster.clone(), Parser::new(config.clone()));
+        let submitter = ingest::start_in(&Arbiter::current(), cluster.clone(), Parser::new(config.clone()), None);
         self.submitters.push(submitter.clone());
         setup.lan.attach(Host {
             run,

@@ -17,21 +17,12 @@ use tiercel_proto::error::Chain;
 use tiercel_triage::{Command, Effect, Record, Reply, State};
 use tokio::sync::watch;
 
-/// How often the state machine asks a congested [`AlertSink`] again.
-const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
 /// Receives accepted alerts in addition to the state. After a restart, it receives the entries since the last snapshot
 /// again.
 pub trait AlertSink: Send + Sync + 'static {
     /// Records the alerts of one log entry. Called in log order by the thread that applies entries, so it must not
     /// block for long.
     fn record(&self, log_index: u64, records: Vec<Record>);
-
-    /// Returns whether the state machine should wait before it records this alert. That delays acks, so agents send no more
-    /// than the sink can store. It must become false within a few seconds.
-    fn is_congested(&self, _next: &Record) -> bool {
-        false
-    }
 
     /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot are not applied
     /// again.
@@ -196,10 +187,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         for entry in entries {
             let log_index = entry.log_id.index;
             let (reply, records, more_pending) = self.apply_one(entry)?;
-            if let Some(first) = records.first() {
-                while self.sink.is_congested(first) {
-                    tokio::time::sleep(CONGESTION_POLL_INTERVAL).await;
-                }
+            if !records.is_empty() {
                 self.sink.record(log_index, records);
             }
             has_pending |= more_pending;
