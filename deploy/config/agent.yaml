@@ -83,7 +83,7 @@ outputs:
 
 # Detection of access to the agent. `syscalls: false` disables the check of system calls, which finds debuggers and access to
 # the agent's memory, file descriptors and BPF programs, and saves its cost if no rule needs system calls.
-# `enforce: true` also denies accesses; stop the service before you change its files or upgrade it.
+# `enforce: true` also denies accesses; stop the service before you change its files.
 self_protection: {syscalls: true, enforce: false}
 
 webserver:

@@ -9,7 +9,7 @@ version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 architecture=$(dpkg --print-architecture)
 readonly version architecture
 
-# add_programs DIRECTORY PROGRAM...: without debug information, which is 80 % of their size
+# add_programs DIRECTORY PROGRAM...: without symbols, also if they are from a build for a profiler
 add_programs() {
   local root=$1 program
   for program in "${@:2}"; do

@@ -290,9 +290,10 @@ const DENIED: &[(&str, &str, &str)] = &[
     ("call(234, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
     ("call(424, os.pidfd_open(agent), 15, 0, 0)", SIGNAL, "sent SIGTERM"),
     ("call(101, 0x4206, agent, 0, 0)", ACCESSED, "attached a debugger"),
-    ("open(f'/proc/{agent}/mem', 'rb')", ACCESSED, "read the memory"),
+    ("open(f'/proc/{agent}/mem', 'rb')", ACCESSED, "a file for debuggers"),
     ("call(438, os.pidfd_open(agent), 2, 0)", ACCESSED, "copied file descriptor"),
     ("max(call(321, 14, words(id), 128) for id in ids('map_id'))", BPF, "opened BPF map"),
+    ("max(call(321, 30, words(id), 128) for id in ids('link_id'))", BPF, "opened BPF link"),
     ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
     ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
     ("os.link('rule.yaml', 'link')", FILES, "rule.yaml"),
@@ -317,6 +318,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
     }
     let enter = format!("os.chdir('{}')", setup.scratch.join("").display());
     setup.python(&format!("{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"));
+    // The Debian package recognises the protection in this way.
+    setup.shell(&format!("[ ! -w {} ]", setup.scratch.join("rule.yaml").display()));
     for (access, rule, text) in DENIED {
         let attacker = setup.python(&format!("{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"));
         let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;

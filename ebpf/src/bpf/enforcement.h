@@ -68,7 +68,7 @@ int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) || is_agent_or_manager())
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)
-		report_denied(TAMPER_MEMORY, 0, 0);
+		report_denied(TAMPER_PROC_FILE, 0, 0);
 	return -EACCES;
 }
 
@@ -80,6 +80,18 @@ SEC("lsm/bpf_map")
 int BPF_PROG(deny_map, struct bpf_map *map)
 {
 	return is_own(OWN_MAP, map->id) && !is_agent_or_manager() ? -ENOENT : 0;
+}
+
+/* A pinned link would keep these programs attached, and lock out the next run of the agent. */
+SEC("lsm/bpf")
+int BPF_PROG(deny_bpf_link, int command, void *attributes)
+{
+	u32 id = 0;
+
+	if (command != BPF_LINK_GET_FD_BY_ID)
+		return 0;
+	bpf_probe_read_kernel(&id, sizeof(id), attributes);
+	return is_own(OWN_LINK, id) && !is_agent_or_manager() ? -ENOENT : 0;
 }
 
 /* Returns whether the file or a directory above it is protected from the current process. */

@@ -17,7 +17,7 @@ enum tamper_action {
 	TAMPER_MEMORY = 3,
 	/* `object` is the descriptor that the caller requested. */
 	TAMPER_DESCRIPTOR = 4,
-	/* A file of /proc/<agent>: `detail` is 1 if it was opened for writing, `file` is its name. */
+	/* A file of /proc/<agent>: `detail` is 1 if it was opened for writing, `file` is its name, if known. */
 	TAMPER_PROC_FILE = 5,
 	/* `detail` is the command, `object` the ID and `kind` the type of the object. */
 	TAMPER_BPF = 6,

@@ -15,10 +15,11 @@ use super::{has_host_pids, is_in_pod, kernel_support};
 /// Name and LSM hook.
 type Program = (&'static str, &'static str);
 
-const PROGRAMS: [Program; 8] = [
+const PROGRAMS: [Program; 9] = [
     ("deny_signal", "task_kill"),
     ("deny_trace", "ptrace_access_check"),
     ("deny_map", "bpf_map"),
+    ("deny_bpf_link", "bpf"),
     ("deny_write", "inode_permission"),
     ("deny_unlink", "inode_unlink"),
     ("deny_rmdir", "inode_rmdir"),

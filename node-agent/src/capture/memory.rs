@@ -32,7 +32,7 @@ pub(crate) fn release_startup_code() {
 /// stacks. Not otherwise, because locked memory that is free cannot be returned; and not under a limit, at which
 /// allocations would fail.
 pub(crate) fn prevent_swapping() {
-    if Meminfo::current().is_ok_and(|memory| memory.swap_total == 0) {
+    if Meminfo::current().is_ok_and(|memory| memory.swap_total == 0) || cgroup_forbids_swapping() {
         return;
     }
     if !getrlimit(Resource::RLIMIT_MEMLOCK).is_ok_and(|(limit, _)| limit == RLIM_INFINITY) {
@@ -44,6 +44,13 @@ pub(crate) fn prevent_swapping() {
     {
         tracing::warn!(%error, "failed to lock the memory, TLS keys can be written to swap space");
     }
+}
+
+/// The systemd unit and Kubernetes do so.
+fn cgroup_forbids_swapping() -> bool {
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limit = |cgroup| std::fs::read(format!("/sys/fs/cgroup{cgroup}/memory.swap.max")).ok();
+    cgroups.lines().find_map(|line| limit(line.strip_prefix("0::")?)).is_some_and(|bytes| bytes == b"0\n")
 }
 
 /// Unmaps most of the second copy of each ring buffer. The kernel maps a ring buffer twice in a row, so that a record

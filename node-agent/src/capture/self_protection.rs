@@ -84,7 +84,6 @@ pub(crate) struct SelfProtection {
     unreported: Array<MapData, u64>,
     own: HashMap<MapData, MapValue<OwnObject>, u8>,
     executed: HashMap<MapData, u32, MapValue<Actor>>,
-    own_ids: BTreeSet<(u32, u32)>,
     last_signal: Map,
     /// Keeps the programs attached.
     object: Ebpf,
@@ -95,7 +94,7 @@ pub(crate) struct SelfProtection {
 
 impl std::fmt::Debug for SelfProtection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SelfProtection").field("own_ids", &self.own_ids).finish_non_exhaustive()
+        f.debug_struct("SelfProtection").finish_non_exhaustive()
     }
 }
 
@@ -146,7 +145,6 @@ impl SelfProtection {
             unreported: Array::try_from(take(&mut object, "unreported_events")?)?,
             own: HashMap::try_from(take(&mut object, OWN_MAP_NAME)?)?,
             executed: HashMap::try_from(take(&mut object, "executed")?)?,
-            own_ids: BTreeSet::new(),
             last_signal: take(&mut object, "last_signal")?,
             object,
             protected_files: Vec::new(),
@@ -193,13 +191,15 @@ impl SelfProtection {
             objects.links.iter().map(|id| (OWN_LINK, *id)).collect(),
         ];
         let current: BTreeSet<(u32, u32)> = threads.chain(objects.into_iter().flatten()).collect();
-        for (kind, id) in current.difference(&self.own_ids) {
-            self.own.insert(MapValue(OwnObject { kind: *kind, id: *id }), 1, 0)?;
-        }
-        for (kind, id) in self.own_ids.difference(&current) {
+        // Read each time, because another process can have changed the map.
+        let stored =
+            self.own.keys().map(|key| key.map(|key| (key.0.kind, key.0.id))).collect::<Result<BTreeSet<_>, _>>()?;
+        for (kind, id) in stored.difference(&current) {
             self.own.remove(&MapValue(OwnObject { kind: *kind, id: *id }))?;
         }
-        self.own_ids = current;
+        for (kind, id) in current.difference(&stored) {
+            self.own.insert(MapValue(OwnObject { kind: *kind, id: *id }), 1, 0)?;
+        }
         Ok(())
     }
 }

@@ -155,6 +155,9 @@ impl std::fmt::Display for TamperAction {
             Self::Memory { writes: true } => f.write_str("wrote to the memory of the agent"),
             Self::Memory { writes: false } => f.write_str("read the memory of the agent"),
             Self::Descriptor { number } => write!(f, "copied file descriptor {number} of the agent"),
+            Self::ProcFile { name, .. } if name.is_empty() => {
+                f.write_str("opened a file for debuggers in /proc/<agent>")
+            }
             Self::ProcFile { name, writes } => {
                 let purpose = if *writes { "writing" } else { "reading" };
                 write!(f, "opened /proc/<agent>/{name} for {purpose}")

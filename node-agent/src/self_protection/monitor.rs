@@ -91,6 +91,7 @@ impl Monitor {
         }
         if let Some(paths) = options.enforce {
             monitor.enforce(&paths);
+            monitor.programs.update_own_objects(&BpfObjects::read()?)?;
         }
         Ok(monitor)
     }

@@ -370,8 +370,11 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
     let mut shell = Shell::start();
     let mut agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", STATE);
     // The limit is lowered again after it was recorded, so that the test need not use it up.
-    shell.run(&format!("prlimit --pid {} --cpu=8", agent.pid()));
-    agent.wait("the limit is recorded", || agent.read("running").contains("\"cpu_seconds_max\":8"));
+    let stat =
+        procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into()).unwrap().stat().unwrap();
+    let limit = (stat.utime + stat.stime) / procfs::ticks_per_second() + 8;
+    shell.run(&format!("prlimit --pid {} --cpu={limit}", agent.pid()));
+    agent.wait("the limit is recorded", || agent.read("running").contains(&format!("\"cpu_seconds_max\":{limit}")));
     shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
     agent.wait("the kernel kills the agent", || agent.get("/metrics").is_empty());
     agent.process.wait().unwrap();
