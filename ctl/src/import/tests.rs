@@ -89,7 +89,17 @@ falcosidekick:
   config: {slack: {webhookurl: https://hooks.slack.com/services/SECRET}}
   webui: {ingress: {hosts: [{host: a.example.org}, {host: b.example.org}], tls: [{secretName: tls}]}}
 ",
-        expect![[""]],
+        expect![[r#"
+            ingress:
+              host: a.example.org
+              tlsSecretName: tls
+            ---
+            Not imported:
+              rbac.create: the chart creates its own roles
+              falcosidekick.webui.ingress.hosts: only the first one is used
+              falcosidekick.config: `falcosidekick.enabled` is false
+              falco: unknown value
+        "#]],
     );
 }
 
