@@ -57,6 +57,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
         }
         converter.mark(&section);
     }
+    // So that an unknown value is named itself, and not its known section.
+    rules(&table).for_each(|(name, _)| converter.mark(&Section { path: name.to_owned(), ..values.clone() }));
     converter.leave_out_rest(&values, &json!({"else": "unknown value"}));
     Ok(target)
 }

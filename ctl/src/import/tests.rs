@@ -98,7 +98,7 @@ falcosidekick:
               rbac.create: the chart creates its own roles
               falcosidekick.webui.ingress.hosts: only the first one is used
               falcosidekick.config: `falcosidekick.enabled` is false
-              falco: unknown value
+              falco.grpc.enabeld: unknown value
         "#]],
     );
 }
