@@ -33,6 +33,9 @@ create_files() {
   cp "$root/loadtest/tests/import/falcosidekick.yaml" config.yaml
   cp "$root/loadtest/tests/import/alertmanager.yml" .
   cp "$root/dev/demo/demo.tcap" work.tcap
+  mkdir rules.d gpu.d
+  echo '- {rule: Netcat, desc: x, condition: evt.type = execve and proc.name = nc, output: x, priority: NOTICE}' >rules.d/own.yaml
+  echo '- {rule: Netcat, enabled: false, override: {enabled: replace}}' >gpu.d/pool.yaml
 }
 
 scratch=$(mktemp -d)
