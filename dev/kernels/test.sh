@@ -90,8 +90,9 @@ END
   (cd "$root" && find . | ./busybox cpio -o -H newc >"$1/initrd")
 }
 
+# With one thread, because qemu 7.2 can miss that another CPU has changed the code of a tracepoint. The guest then hangs.
 boot() { # boot KERNEL-DIRECTORY INITRD LOG
-  timeout "$timeout_seconds" qemu-system-x86_64 -accel tcg -smp 2 -m "$memory_mib" -nographic -no-reboot -nic none \
+  timeout "$timeout_seconds" qemu-system-x86_64 -accel tcg,thread=single -smp 2 -m "$memory_mib" -nographic -no-reboot -nic none \
     -drive "file=$work/disk,format=raw,if=virtio,snapshot=on" \
     -kernel "$(echo "$1"/boot/vmlinuz-*)" -initrd "$2" -append "console=ttyS0 panic=-1 quiet" </dev/null >"$3" 2>&1 ||
     say "virtual machine did not power off within $timeout_seconds s"

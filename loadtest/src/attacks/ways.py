@@ -90,7 +90,7 @@ def multipath():
 
 
 def link_unnamed(path):
-    fd = os.open('/', os.O_TMPFILE | os.O_WRONLY)
+    fd = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_WRONLY)
     call(265, fd, b'', AT_FDCWD, path.encode(), 0x1000)  # linkat with AT_EMPTY_PATH
 
 
