@@ -7,10 +7,13 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 /* Enough to fill the ring buffer. */
 #define ROUNDS_BEFORE 200000
+/* An emulated machine would not finish them before the alarm. */
+#define SECONDS_BEFORE_MAX 20
 
 static _Atomic long rounds;
 static char **others;
@@ -40,7 +43,7 @@ int main(int count, char **arguments)
 	close(next = dup(decoy));
 	for (int i = 0; i < (other_count ? 4 : 1); i++)
 		pthread_create(&thread, NULL, interfere, NULL);
-	while (rounds < ROUNDS_BEFORE)
+	for (time_t start = time(NULL); rounds < ROUNDS_BEFORE && time(NULL) - start < SECONDS_BEFORE_MAX;)
 		usleep(1000);
 	for (int i = atoi(arguments[2]); i > 0; i--) {
 		int fd = open(arguments[3], O_RDONLY);

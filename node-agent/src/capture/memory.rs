@@ -39,9 +39,8 @@ pub(crate) fn prevent_swapping() {
         return tracing::info!("memory is not locked, because RLIMIT_MEMLOCK is limited");
     }
     // SAFETY: the call does not change the content of memory.
-    if let Err(error) =
-        Errno::result(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) })
-    {
+    let result = unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
+    if let Err(error) = Errno::result(result) {
         tracing::warn!(%error, "failed to lock the memory, TLS keys can be written to swap space");
     }
 }
