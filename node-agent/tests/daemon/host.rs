@@ -75,7 +75,9 @@ fn ids_in_failed_calls_are_not_looked_up() {
     let mut lookups_after = |commands: &str, number| {
         shell.run(&format!("{commands}; setpriv --reuid 6123{number} /bin/true names"));
         agent.nth_alert("Names", number);
-        agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}")
+        // They fail in a container without access to `getent` of the host.
+        let count = |result| agent.metric(&format!("tiercel_agent_name_lookups_total{{result=\"{result}\"}}"));
+        count("unknown") + count("failed")
     };
     let before = lookups_after(":", 1);
     let after = lookups_after("setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'", 2);
