@@ -101,7 +101,9 @@ fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
     assert!(status.success(), "{name}: {status}");
     let counts = EventCounts::settled(agent).unwrap().since(&before);
     println!("{name}: {count} in {took:?}, {} ns each; {counts:?}", took.as_nanos() / u128::from(count));
-    assert_eq!((counts.captured_rare, counts.captured_bulk), (rare, bulk), "{name}: captured events");
+    assert_eq!(counts.captured_rare + counts.captured_bulk, rare + bulk, "{name}: captured events");
+    // While the bulk ring buffer is nearly full, a few opens use the reserve in another one.
+    assert!((bulk - bulk / 100..=bulk).contains(&counts.captured_bulk), "{name}: bulk events");
     assert_eq!(counts.received + counts.dropped(), rare + bulk, "{name}: received and dropped events");
     assert_eq!(counts.dropped_critical, 0, "{name}: critical events must not be dropped");
 }
