@@ -11,24 +11,30 @@ readonly data=${TIERCEL_COMPAT_DIR:-$root/../shared/data}
 export RUSTC_BOOTSTRAP=1
 
 # Maximum input length: realistic, but short enough for some hundred runs per second.
-declare -A input_bytes_max=([condition]=4096 [rule_file]=16384 [output]=4096 [scap]=16384)
+declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384 [output]=4096 [scap]=16384)
 
 say() { printf 'fuzz: %s\n' "$*"; }
 
 # Adds existing files to a corpus.
 seed() { # seed TARGET CORPUS
+  if [ "$1" = config ]; then
+    cp "$root/deploy/config/aggregator.yaml" "$2"
+    # The example of each kind of receiver.
+    awk -v corpus="$2" '/^```$/ { file = "" } file { print >file }
+      /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' "$root/docs/receivers.md"
+  fi
   [ -d "$data" ] || return 0
   case $1 in
     scap) find "$data" -name '*.scap' -type f -exec "$root/dev/fuzz-seeds.py" "$2" {} + ;;
     rule_file) find "$data" -name '*.yaml' -type f -size -16k -exec cp -t "$2" {} + ;;
-    condition | output) ;;
+    condition | config | output) ;;
   esac
 }
 
 failed=()
-for target in condition rule_file output scap; do
+for target in condition config rule_file output scap; do
   [ $# -eq 0 ] || [[ " $* " == *" $target "* ]] || continue
-  case $target in scap) crate=$root/node-agent ;; *) crate=$root/detection ;; esac
+  case $target in config) crate=$root/aggregator/config ;; scap) crate=$root/node-agent ;; *) crate=$root/detection ;; esac
   corpus=$crate/fuzz/corpus/$target
   mkdir -p "$corpus"
   seed "$target" "$corpus"

@@ -188,11 +188,11 @@ install_python_tools() {
 
 # Servers for the tests of receivers that only conda-forge has.
 install_conda_servers() {
-  if need_conda_packages servers opensearch=3 ntfy=2 minio-server=2025 mailpit=1; then
-    ln -sf ../servers/bin/{ntfy,minio,mailpit} "$tools/bin"
+  if need_conda_packages servers opensearch=3 ntfy=2 minio-server=2025 mailpit=1 kubernetes-server=1.34 etcd; then
+    ln -sf ../servers/bin/{ntfy,minio,mailpit,kube-apiserver,etcd} "$tools/bin"
     ln -sf ../../dev/opensearch.sh "$tools/bin/opensearch"
   else
-    say "micromamba or these packages are not available; the tests of OpenSearch, ntfy, MinIO and Mailpit will be skipped"
+    say "micromamba or these packages are not available; the tests of OpenSearch, ntfy, MinIO, Mailpit and Kubernetes will be skipped"
   fi
 }
 

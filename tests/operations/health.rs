@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, thread};
@@ -12,7 +13,7 @@ use std::{fs, thread};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_ports::free_address;
-use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, Scratch, wait_for_success};
+use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -111,7 +112,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         receivers.push(json!({"name": name, "mode": mode, "webhook": {"url": url, "timeout": "3s"}}));
         routes.extend(
             (mode == "notify")
-                .then(|| json!({"receiver": name, "continue": true, "matchers": ["rule =~ \"A|Poison|D\""]})),
+                .then(|| json!({"receiver": name, "continue": true, "matchers": ["rule =~ \"A|Poison|D|E\""]})),
         );
         faults.push((format!("receiver/{name}"), reason));
     }
@@ -149,14 +150,16 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     serve(refusing, &server);
     fs::write(&file, valid).unwrap();
     fs::remove_file(backups).unwrap();
-    cluster.post(follower, "/api/v1/notifications/resend", &json!({"all": true})).unwrap();
     expect(&cluster, &states.into_iter().map(|(position, name, ..)| (position, name, "ok", "")).collect::<Vec<_>>());
 
     server.lock().unwrap().rejects_poison = true;
     post("Poison");
     let failed = || check(&cluster, follower, "receiver/notify-400", "failed", "400");
-    wait_for_success("a notification to be given up", LIMIT, failed).unwrap();
+    wait_for_success("a notification to be rejected", LIMIT, failed).unwrap();
     post("D");
+    let given_up = || check(&cluster, follower, "receiver/notify-400", "failed", "notifications resend");
+    wait_for_success("the rejected notification to be given up", LIMIT, given_up).unwrap();
+    post("E");
     let degraded = || check(&cluster, follower, "receiver/notify-400", "degraded", "notifications resend");
     wait_for_success("the next notification", LIMIT, degraded).unwrap();
     let degraded = || check(&cluster, follower, "receiver/archive-400", "degraded", "receiver resend archive-400");
@@ -169,9 +172,9 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     for (fault, _) in FAULTS {
         let all = || {
             let found = stored(&format!("archive-{fault}"));
-            ensure!(found == ["A", "B", "A", "C", "D"], "archive-{fault} has {found:?}");
+            ensure!(found == ["A", "B", "A", "C", "D", "E"], "archive-{fault} has {found:?}");
             let found = BTreeSet::from_iter(stored(&format!("notify-{fault}")));
-            ensure!(found.iter().eq(["A", "D"]), "notify-{fault} has {found:?}");
+            ensure!(found.iter().eq(["A", "D", "E"]), "notify-{fault} has {found:?}");
             Ok(())
         };
         wait_for_success("all alerts in their order", LIMIT, all).unwrap();
@@ -182,4 +185,95 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     server.lock().unwrap().rejects_poison = false;
     assert_eq!(resend().unwrap()["resent"], 1);
     assert_eq!(stored("archive-400").last().unwrap(), "Poison");
+}
+
+/// Stops the threads of a member that have this name, until the input of the result is closed.
+fn stop_threads(cluster: &Cluster, position: usize, name: &str) -> Child {
+    let tasks = fs::read_dir(format!("/proc/{}/task", cluster.node(position).daemon().pid())).unwrap().flatten();
+    let named = tasks.filter(|task| fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.starts_with(name)));
+    let script = "import ctypes, os, sys
+SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
+assert sys.argv[1:]
+for thread in map(int, sys.argv[1:]):
+    assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
+    os.waitpid(thread, ALL)
+print(flush=True)
+sys.stdin.read()";
+    let mut command = Command::new("python3");
+    command.args(["-c", script]).args(named.map(|task| task.file_name()));
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    child
+}
+
+#[test]
+fn stuck_thread_is_shown_and_costs_the_leadership() {
+    if !nix::unistd::geteuid().is_root() {
+        return tiercel_skip::skip("only root may stop the threads of another process");
+    }
+    let scratch = Scratch::new("stuck").unwrap();
+    let hook = WebhookReceiver::start().unwrap();
+    let setup = ClusterSetup { members: 3, webhook: hook.url(), rate_per_minute: 600 };
+    let cluster = Cluster::start(scratch.path(), &Pki::create(&scratch.join("pki")).unwrap(), &setup).unwrap();
+    let is_notified = |name: &str, rule: &str| {
+        let is_it = |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
+        ensure!(hook.deliveries().iter().any(|delivery| is_it(&delivery.body)), "nobody was told: {name} {rule}");
+        Ok(())
+    };
+    for (thread, name) in
+        [("actix-rt|system", "batcher"), ("tiercel-aggrega", "dispatcher"), ("history-writer", "history")]
+    {
+        let stuck = cluster.wait_for_leader(LIMIT).unwrap();
+        let mut stopper = stop_threads(&cluster, stuck, thread);
+        let is_fatal = name != "history";
+        let shown = || {
+            let other = (stuck + 1) % 3;
+            let status = cluster.get(other, "/api/v1/status")?;
+            let is_it = |it: &Value| it["name"] == name && it["state"] == "failed";
+            ensure!(status["components"].as_array().unwrap().iter().any(is_it), "{}", status["components"]);
+            let warnings = cluster.get(other, "/api/v1/cluster/doctor")?.to_string();
+            ensure!(warnings.contains("no progress"), "{warnings}");
+            ensure!(!is_fatal || cluster.leader().is_some_and(|leader| leader != stuck), "it still leads");
+            is_notified(name, "component failed")
+        };
+        wait_for_success(name, LIMIT, shown).unwrap();
+        assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
+        let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
+        assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
+        assert!(stopper.wait().unwrap().success());
+        let repaired =
+            || check(&cluster, stuck, name, "ok", "").and_then(|()| is_notified(name, "component recovered"));
+        wait_for_success(name, LIMIT, repaired).unwrap();
+    }
+}
+
+#[test]
+fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
+    let scratch = Scratch::new("objects").unwrap();
+    let store = WebhookReceiver::start().unwrap();
+    let bucket = json!({"url": store.url(), "bucket": "b", "batch_size": 5, "batch_interval": "15s"});
+    let receivers = json!([
+        {"name": "hook", "mode": "notify", "file": {"path": "/dev/null"}},
+        {"name": "bucket", "gcp_storage": bucket, "matchers": ["rule = A"]},
+    ]);
+    let setup = ClusterSetup { members: 1, webhook: store.url(), rate_per_minute: 600 };
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let settings = json!({"receivers": receivers});
+    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+    let post = |rule: &str| {
+        let alert = json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
+        assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
+    };
+    let archived = |expected: u64| {
+        let receivers = cluster.get(0, "/api/v1/receivers")?;
+        ensure!(receivers["receivers"][1]["archived"] == expected, "{receivers}");
+        Ok(store.deliveries_len())
+    };
+    ["A", "A", "A", "A", "A", "A", "B"].into_iter().for_each(post);
+    assert_eq!(wait_for_success("a full object", LIMIT, || archived(5)).unwrap(), 1);
+    assert_eq!(wait_for_success("the interval", LIMIT, || archived(7)).unwrap(), 2);
+
+    let excluded = cluster.get(0, "/api/v1/alerts?rule=B").unwrap()["alerts"][0]["id"].clone();
+    let error = cluster.post(0, "/api/v1/receivers/bucket/resend", &json!({"alerts": [excluded]})).unwrap_err();
+    assert!(format!("{error:#}").contains("the matchers of `bucket` exclude"), "{error:#}");
 }

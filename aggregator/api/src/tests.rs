@@ -1380,6 +1380,20 @@ async fn user_with_a_scope_sees_no_other_alerts() {
 }
 
 #[actix_web::test]
+async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
+    let server = TestServer::open(3, None);
+    server.cluster.admit(3);
+    let [(_, session), _] =
+        server.secrets_with(Access { role: ClientRole::Viewer, scope: "k8s.pod.name = web-2".into() });
+    let url = format!("{}/api/v1/findings", server.url);
+    let own = answer(server.stranger().get(url).bearer_auth(&session)).await.1["findings"][0].take();
+    assert_eq!(server.get("/api/v1/findings").await.1["findings"][0]["alerts"], 3);
+    let trend: u64 = own["trend"].as_array().unwrap().iter().filter_map(Value::as_u64).sum();
+    assert_eq!((&own["alerts"], trend, &own["hostnames"]), (&json!(1), 1, &json!(["web-1"])), "{own}");
+    assert_eq!([&own["first_seen"], &own["last_seen"]], ["2026-11-23T10:33:20.002Z"; 2]);
+}
+
+#[actix_web::test]
 async fn openapi_document_contains_every_route() {
     let server = TestServer::open(0, None);
     let (status, document) = server.get("/api/v1/openapi.json").await;

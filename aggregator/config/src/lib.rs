@@ -45,11 +45,11 @@ pub struct Config {
     pub listen: Listen,
     /// Certificate of the HTTP input; `None` for plain HTTP.
     pub http_input_tls: Option<HttpInputTls>,
-    /// Output fields that the HTTP input adds to each alert.
+    /// Output fields that are added to each alert.
     pub custom_fields: BTreeMap<String, String>,
-    /// Tags that the HTTP input adds to each alert.
+    /// Tags that are added to each alert.
     pub custom_tags: Vec<String>,
-    /// Output fields that the HTTP input makes from each alert.
+    /// Output fields that are made from each alert.
     pub templated_fields: Vec<(Text, Arc<AlertTemplate>)>,
     /// Replaces brackets in the names of output fields.
     pub bracket_replacer: Option<String>,

@@ -90,7 +90,7 @@ pub(super) struct RawListen {
     pub(super) api: Option<Located<String>>,
 }
 
-/// HTTP input for Falco and other senders.
+/// HTTP input for Falco and other senders. Custom fields and tags are added to the alerts of agents and of the cluster too.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpInput {

@@ -498,3 +498,64 @@ inhibit_rules:
         (300_000, false)
     );
 }
+
+#[test]
+fn regular_expression_that_yaml_has_folded_is_a_warning() {
+    for (route, expected) in [
+        ("condition: >\n      proc.name regex \"a|\n      b\"", 1),
+        ("condition: |\n      proc.name regex 'a|\n      b'", 1),
+        ("matchers:\n    - >-\n      proc.name =~ a|\n      b", 1),
+        ("matchers:\n    - proc.name !~ \"é|\n      é\"", 1),
+        ("condition: >\n      proc.name regex \"a b\" and\n      proc.pname regex\n      \"c d\"", 0),
+        ("matchers:\n    - >\n      proc.name =~\n      a b\n", 0),
+        ("matchers:\n    - \"proc.name =~ a|\\\n      b\"", 0),
+        ("matchers:\n    - rule = a\n      b", 0),
+    ] {
+        let route = format!("route:\n  receiver: default\n  routes:\n  - {route}\n");
+        let warnings = parse(&SMALLEST.replace("route: {receiver: default}\n", &route), &[]).unwrap().warnings;
+        assert_eq!(warnings.len(), expected, "{route}");
+        assert!(warnings.iter().all(|it| it.to_string().contains("continues in the next line")), "{warnings:?}");
+    }
+}
+
+#[test]
+fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
+    use serde_json::{Value, json};
+    fn pointers(value: &Value, pointer: &str, found: &mut Vec<(String, String)>) {
+        for (key, value) in value.as_object().into_iter().flatten() {
+            found.push((pointer.to_owned(), key.clone()));
+            pointers(value, &format!("{pointer}/{key}"), found);
+        }
+        for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+            pointers(item, &format!("{pointer}/{index}"), found);
+        }
+    }
+    let example =
+        tiercel_config::yaml::parse(include_str!("../../../deploy/config/aggregator.yaml")).unwrap()[0].to_json();
+    let mut keys = Vec::new();
+    pointers(&example, "", &mut keys);
+    assert!(keys.len() > 50, "found only {} keys", keys.len());
+    let mut problems = Vec::new();
+    for (parent, key) in keys {
+        let with = |key_and_value: Option<(&str, Value)>| {
+            let mut changed = example.clone();
+            let entries = changed.pointer_mut(&parent).unwrap().as_object_mut().unwrap();
+            entries.remove(&key);
+            entries.extend(key_and_value.map(|(key, value)| (key.to_owned(), value)));
+            let text = serde_json::to_string_pretty(&changed).unwrap().replace("\"WRONG\"", "[[\"WRONG\"]]");
+            let line = text.lines().position(|line| line.contains("WRONG")).unwrap_or_default() + 1;
+            (
+                format!("aggregator.yaml:{line}:"),
+                parse(&text, &[]).err().map(|errors| errors.lines()).unwrap_or_default(),
+            )
+        };
+        problems.extend(with(None).1.into_iter().filter(|error| !error.starts_with("aggregator.yaml:")));
+        for name in [key.clone(), format!("{key}x")] {
+            let (place, errors) = with(Some((&name, json!("WRONG"))));
+            if !errors.iter().any(|error| error.starts_with(&place)) {
+                problems.push(format!("{parent}/{name}: expected {place}, found {errors:?}"));
+            }
+        }
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}

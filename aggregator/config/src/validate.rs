@@ -370,6 +370,15 @@ fn route(
 }
 
 fn condition(text: &Located<String>, lists: &Lists, document: &mut Document) -> Option<Arc<SearchCondition>> {
+    for (start, operator) in text.value.match_indices("regex") {
+        let pattern = text.value[start + operator.len()..].trim_start();
+        let quote = pattern.chars().next().filter(|first| matches!(first, '"' | '\''));
+        let mut ends = quote.into_iter().flat_map(|quote| pattern.match_indices(quote).skip(1));
+        if let Some((end, _)) = ends.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
+            let start = text.value.len() - pattern.len();
+            document.warn_of_folding(text, start..start + end + 1);
+        }
+    }
     let error = match SearchCondition::with_lists(&text.value, lists) {
         Ok(condition) => match condition.fields().iter().find(|field| RESULTS.contains(&field.name())) {
             None => return Some(Arc::new(condition)),
@@ -416,11 +425,11 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
         document.error(backend, "`history.clickhouse` is required, with the URL of ClickHouse");
         return None;
     };
-    let (http, mut given) = document.read_with_texts::<HttpOptions>(section, &["table"])?;
+    let (http, given) = document.read_with_further_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {
         document.error_in(section, key, reason);
     }
-    let table = given.remove("table").map_or_else(|| "falco".to_owned(), |table| table.value);
+    let table = given.get("table").and_then(|table| document.read(table)).unwrap_or_else(|| "falco".to_owned());
     Some(ClickHouseOptions { http, table })
 }
 

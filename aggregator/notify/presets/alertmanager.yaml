@@ -4,19 +4,23 @@ options:
   resolve_timeout: {about: Time until the alert is resolved., default: 1h}
 path: /api/v2/alerts
 # The labels identify the alert: values that change with every event would make each one a new alert.
+labels:
+  alertname: "{{ rule }}"
+  rule: "{{ rule }}"
+  severity: "{{ priority | severity }}"
+  priority: "{{ priority }}"
+  source: falco
+  eventsource: "{{ source }}"
+  hostname: "{{ hostname }}"
+  tags: "{{ tags | sort(case_sensitive=true) | join(',') }}"
+  k8s_ns_name: "{{ output_fields['k8s.ns.name'] }}"
+  k8s_pod_name: "{{ output_fields['k8s.pod.name'] }}"
+  container_name: "{{ output_fields['container.name'] }}"
+annotations: {info: "{{ output }}"}
 body: |
   [{
-    "labels": {
-      "alertname": {{ rule }},
-      "severity": {{ {"Error": "warning", "Warning": "warning", "Notice": "information", "Informational": "information", "Debug": "information"}[priority] | default("critical") }},
-      "priority": {{ priority }},
-      "source": "falco",
-      "eventsource": {{ source }},
-      {% for name in ["k8s.ns.name", "k8s.pod.name", "container.name"] %}{% if output_fields[name] %}{{ name | replace(".", "_") }}: {{ output_fields[name] | string }},{% endif %}{% endfor %}
-      {% if tiercel.fingerprint %}"finding": {{ tiercel.fingerprint }},{% else %}"group": {{ key }},{% endif %}
-      "hostname": {{ hostname }}
-    },
-    "annotations": {"summary": {{ title }}, "description": {{ text }}},
+    "labels": {{ dict(alert | labels, **({"finding": key} if tiercel.fingerprint else {"group": key})) }},
+    "annotations": {{ dict({"summary": title, "description": text}, **(alert | annotations)) }},
     "startsAt": {{ tiercel.first_seen }},
     "endsAt": {{ now() if event == "resolved" else now() | after(options.resolve_timeout) }}
     {% if link %}, "generatorURL": {{ link }}{% endif %}

@@ -17,6 +17,7 @@ body: |
    "notified": {{ alert.tiercel.receivers | default([]) }}, "fingerprint": {{ alert.tiercel.fingerprint }},
    "sender": {{ alert.tiercel.sender.name }}, "alert_id": {{ alert.tiercel.alert_id }}, "alert": {{ alert | json_text }}}
   {% endfor %}
+error: "{{ text if 'Exception' in text }}"
 example: |-
   url: https://clickhouse:8443
   basic_auth: {username: tiercel, password_file: /etc/tiercel/secrets/clickhouse-password}

@@ -1,10 +1,11 @@
 about: Sends a CloudEvent, for example to Knative.
 api: https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/bindings/http-protocol-binding.md
+mode: both
 content_type: application/cloudevents+json
 body: |
   {
     "specversion": "1.0",
-    "id": {{ tiercel.notification_id }},
+    "id": {{ tiercel.notification_id or tiercel.alert_id }},
     "source": "https://falco.org",
     "type": "falco.rule.output.v1",
     "time": {{ time }},

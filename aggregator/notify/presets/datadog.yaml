@@ -15,4 +15,5 @@ body: |
     {% if hostname %}"host": {{ hostname }},{% endif %}
     "tags": [{% for field in fields if field.short and field.name != "tags" %}{{ field.name ~ ":" ~ field.value }}, {% endfor %}"source:falco"]
   }
+error: "{{ text if response.errors }}"
 example: "api_key_file: /etc/tiercel/secrets/datadog-key"

@@ -21,4 +21,5 @@ body: |
     }{% if not loop.last %},{% endif %}
     {% endfor %}
   ]
+error: "{{ text if response.errors }}"
 example: "api_key_file: /etc/tiercel/secrets/datadog-key"

@@ -23,6 +23,7 @@ body: |
     }{% if not loop.last %},{% endif %}
     {% endfor %}
   ]
+error: "{{ response.error.message if response.error else response.success.message }}"
 example: |-
   url: https://ENVIRONMENT.live.dynatrace.com
   api_token_file: /etc/tiercel/secrets/dynatrace-token

@@ -9,4 +9,5 @@ body: |
   {"records": [
     {% for alert in alerts %}{"key": {{ alert.tiercel.alert_id }}, "value": {{ alert }}}{% if not loop.last %},{% endif %}{% endfor %}
   ]}
+error: "{{ response.offsets | selectattr('error') | map(attribute='error') | first }}"
 example: "url: http://kafka-rest:8082"

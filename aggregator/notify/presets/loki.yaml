@@ -3,18 +3,22 @@ api: https://grafana.com/docs/loki/latest/reference/loki-http-api/#ingest-logs
 mode: archive
 options:
   tenant: {about: Tenant of a Loki that has several., default: ""}
-  format: {about: "`text` stores the output of the rule, `json` the whole alert.", default: text}
+  format: {about: "`text` stores the output of the rule, `json` the whole alert.", default: text, values: [text, json]}
 path: /loki/api/v1/push
 headers: {X-Scope-OrgID: "{{ options.tenant }}"}
+labels:
+  rule: "{{ rule }}"
+  priority: "{{ priority }}"
+  source: "{{ source }}"
+  hostname: "{{ hostname }}"
+  tags: "{{ tags | sort(case_sensitive=true) | join(',') }}"
+  k8s_ns_name: "{{ output_fields['k8s.ns.name'] }}"
+  k8s_pod_name: "{{ output_fields['k8s.pod.name'] }}"
 body: |
   {"streams": [
     {% for alert in alerts %}
     {
-      "stream": {
-        "rule": {{ alert.rule }}, "priority": {{ alert.priority }}, "source": {{ alert.source }}
-        {% if alert.hostname %}, "hostname": {{ alert.hostname }}{% endif %}
-        {% if alert.output_fields["k8s.ns.name"] %}, "k8s_ns_name": {{ alert.output_fields["k8s.ns.name"] | string }}{% endif %}
-      },
+      "stream": {{ alert | labels }},
       "values": [[{{ alert.time | unix("ns") | string }}, {% if options.format == "json" %}{{ alert | json_text }}{% else %}{{ alert.output }}{% endif %}]]
     }{% if not loop.last %},{% endif %}
     {% endfor %}

@@ -7,6 +7,7 @@ options:
 path: /api/{{ options.organization }}/{{ options.stream }}/_json
 body: |
   {{ alerts }}
+error: "{{ text if response.error or response.status | selectattr('failed') | list }}"
 example: |-
   url: http://openobserve:5080
   basic_auth: {username: tiercel@example.org, password_file: /etc/tiercel/secrets/openobserve-password}

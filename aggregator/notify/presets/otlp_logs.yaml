@@ -27,4 +27,5 @@ body: |
       ]
     }]
   }]}
+error: "{{ text if response.partialSuccess.rejectedLogRecords | int }}"
 example: "url: http://otel-collector:4318"

@@ -31,4 +31,5 @@ body: |
       ]
     }]
   }]}
+error: "{{ text if response.partialSuccess.rejectedSpans | int }}"
 example: "url: http://otel-collector:4318"

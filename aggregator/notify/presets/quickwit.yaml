@@ -8,4 +8,5 @@ path: /api/v1/{{ options.index }}/ingest
 body: |
   {% for alert in alerts %}{{ alert }}
   {% endfor %}
+error: "{{ text if response.num_rejected_docs }}"
 example: "url: http://quickwit:7280"

@@ -18,4 +18,5 @@ body: |
       ]
     }]
   }
+error: "{{ text if response.success == false }}"
 example: "url_file: /etc/tiercel/secrets/rocketchat-url"

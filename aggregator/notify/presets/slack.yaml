@@ -29,11 +29,11 @@ body: |
     }]
     {% endif %}
   }
+error: "{{ response.error }}"
 update:
   on: [alert, open, acknowledged, resolved]
   url: chat.update
   reference: {channel: /channel, ts: /ts}
-  error: /error
   threads: true
 example: |-
   bearer_token_file: /etc/tiercel/secrets/slack-token

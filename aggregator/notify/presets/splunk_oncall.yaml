@@ -8,5 +8,6 @@ body: |
     "state_message": {{ text | shorten(15000) }},
     "monitoring_tool": "Tiercel"
   }
+error: "{{ text if response.result == 'failure' }}"
 update: {on: [acknowledged, resolved]}
 example: "url_file: /etc/tiercel/secrets/splunk-oncall-url"

@@ -26,4 +26,5 @@ body: |
       }
     }]
   }
+error: "{{ text if 'delivery failed' in text or 'returned HTTP error' in text }}"
 example: "url_file: /etc/tiercel/secrets/teams-url"

@@ -17,6 +17,7 @@ body: |
       ~ ("\n\n" ~ (status | escape_html | shorten(300)) if status else "")
       ~ "\n\n" ~ (links | format_links("<a href=\"{url}\">{text}</a>")) }}
   }
+error: "{{ response.description if response.ok == false }}"
 update:
   on: [alert, open, acknowledged, resolved]
   url: editMessageText

@@ -7,6 +7,7 @@ path: /api/{{ options.index }}/_multi
 body: |
   {% for alert in alerts %}{{ alert }}
   {% endfor %}
+error: "{{ response.error }}"
 example: |-
   url: http://zincsearch:4080
   basic_auth: {username: admin, password_file: /etc/tiercel/secrets/zincsearch-password}

@@ -3,7 +3,7 @@
 //! Services answer 400 to both: to a value that is too long, and to a typo in the name of an index.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::anyhow;
 use tiercel_alert::{FieldValue, Fingerprint, Priority};
@@ -16,7 +16,10 @@ use crate::{Archive, DeliveryError, RejectedAlert};
 
 const TEST_RULE: &str = "Tiercel internal: archive test";
 
-const COMMON_FIELDS: [&str; 5] = ["evt.type", "fd.name", "proc.cmdline", "proc.name", "user.name"];
+/// Those of the default rules of Falco and of the agent.
+const COMMON_TEXTS: &str = "container.id container.name evt.type fd.name k8s.ns.name k8s.pod.name proc.cmdline proc.exepath \
+    proc.name proc.pname user.name";
+const COMMON_NUMBERS: &str = "proc.tty user.loginuid user.uid";
 
 /// Stores the alerts that the archive selects, and returns those that are given up: it has rejected them twice, and accepted
 /// a test alert in between. Later alerts would be no use for this test, because they must not overtake earlier ones.
@@ -74,10 +77,14 @@ async fn rejected_by(
 /// server that rejects those accepts nothing.
 fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     let message = format!("This archive has rejected alert {rejected}. If it is missing, the history has it.");
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = UnixMillis(since_1970.as_secs().saturating_mul(1000));
+    let now = UnixMillis::from(SystemTime::now());
     let mut alert = internal_alert(TEST_RULE, Priority::Informational, &message, now);
-    alert.fields.extend(COMMON_FIELDS.map(|name| (name.into(), FieldValue::Text("tiercel".into()))));
+    let fields = &mut alert.fields;
+    fields.extend(COMMON_TEXTS.split(' ').map(|name| (name.into(), FieldValue::Text("tiercel".into()))));
+    fields.extend(COMMON_NUMBERS.split(' ').map(|name| (name.into(), FieldValue::Unsigned(0))));
+    fields.push(("evt.time".into(), FieldValue::Unsigned(alert.time.0)));
+    fields.sort_by(|(left, _), (right, _)| left.cmp(right));
+    (alert.hostname, alert.tags) = ("tiercel".into(), ["test".into()].into());
     ArchiveAlert {
         alert_id: AlertId { spool: SpoolId(Uuid::new_v4().into_bytes()), ..first.alert_id },
         received_at: now,

@@ -71,6 +71,7 @@ pub(super) fn group() -> Notification {
             resources: [("web-1".into(), 1), ("web-2".into(), 1)].into(),
             example: Some(found(1)),
         }],
+        fingerprints: vec![0xfeed, 0xf00d],
         omitted: 7,
     }))
 }

@@ -9,7 +9,7 @@ use tiercel_detection::Matcher;
 use tiercel_detection::search::label;
 use tiercel_state::ArchiveAlert;
 
-use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
+use crate::{Archive, Batching, DeliveryError, Receiver, RejectedAlert};
 
 /// Parses the matchers of a configuration, and reports errors and unknown labels to `document`.
 pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
@@ -17,7 +17,12 @@ pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<
     for text in texts {
         match Matcher::parse(&text.value) {
             Ok(matcher) => {
-                check_label(text, matcher.parts().0, document);
+                let (label, operator, _) = matcher.parts();
+                check_label(text, label, document);
+                if let Some((_, pattern)) = text.value.split_once('~').filter(|_| operator.ends_with('~')) {
+                    let start = text.value.len() - pattern.trim_start().len();
+                    document.warn_of_folding(text, start..text.value.trim_end().len());
+                }
                 matchers.push(matcher);
             }
             Err(error) => document.error(text, error.to_string()),
@@ -62,8 +67,8 @@ impl Archive for FilteredArchive {
         self.archive.store_out_of_order(alert)
     }
 
-    fn batch_alerts_max(&self) -> usize {
-        self.archive.batch_alerts_max()
+    fn batching(&self) -> Batching {
+        self.archive.batching()
     }
 
     fn selects(&self, alert: &ArchiveAlert) -> bool {

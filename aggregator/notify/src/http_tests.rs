@@ -95,6 +95,11 @@ impl TestServer {
                 }
             };
             let head = String::from_utf8(received.drain(..end).collect()).unwrap();
+            // `policy_report` first asks whether its report exists.
+            if head.starts_with("GET ") {
+                stream.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await?;
+                continue;
+            }
             // Many services reject bodies without a length.
             let length: usize = header(&head, "content-length").expect("a length").parse().unwrap();
             while received.len() < length {

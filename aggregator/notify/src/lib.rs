@@ -53,6 +53,7 @@ use ring::hmac;
 pub use archiving::{store_or_give_up, store_out_of_order};
 pub use filter::{check_label, read_matchers};
 pub use message::AlertTemplate;
+pub use message::document::GROUP_KEY_PREFIX;
 pub use message::escape_html;
 pub use message::links::{ActionLink, LinkAction, LinkError};
 pub use options::DeliveryGuarantee;
@@ -76,11 +77,6 @@ pub trait Notifier: Receiver {
     /// Delivers one notification once. Returns how the receiver identifies the message if it can update it: later
     /// notifications about the same finding contain this reference.
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
-
-    /// Whether it can update its messages. If not, it gets only notifications about new alerts.
-    fn can_update(&self) -> bool {
-        false
-    }
 
     /// Whether [`Self::deliver`] contacts the receiver. If not, its success says nothing about the receiver.
     fn sends(&self, notification: &Notification) -> bool {
@@ -107,9 +103,8 @@ pub trait Archive: Receiver {
         self.store(std::slice::from_ref(alert))
     }
 
-    /// The largest batch that it can store within its time limit.
-    fn batch_alerts_max(&self) -> usize {
-        usize::MAX
+    fn batching(&self) -> Batching {
+        Batching::default()
     }
 
     /// Whether it is to get this alert.
@@ -120,6 +115,22 @@ pub trait Archive: Receiver {
     /// Whether it starts with the oldest alert of the history when it is added to the configuration.
     fn gets_earlier_alerts(&self) -> bool {
         true
+    }
+}
+
+/// When an archive gets a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Batching {
+    /// The largest batch. After a failure of the leader, at most one batch is sent twice.
+    pub alerts_max: usize,
+    /// How long the first alert of a smaller batch waits for further ones.
+    pub interval: Duration,
+}
+
+impl Default for Batching {
+    /// About 2 MiB, at once.
+    fn default() -> Self {
+        Self { alerts_max: 1_000, interval: Duration::ZERO }
     }
 }
 

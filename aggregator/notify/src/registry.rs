@@ -31,6 +31,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         &Coded::<receivers::mqtt::MqttConfig>(PhantomData),
         #[cfg(feature = "nats")]
         &Coded::<receivers::nats::NatsConfig>(PhantomData),
+        &Coded::<receivers::policy_report::PolicyReportConfig>(PhantomData),
         #[cfg(feature = "postgresql")]
         &Coded::<receivers::postgresql::PostgresqlConfig>(PhantomData),
         &Coded::<receivers::google::PubSubConfig>(PhantomData),
@@ -38,6 +39,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         &Coded::<receivers::rabbitmq::RabbitmqConfig>(PhantomData),
         &Coded::<receivers::redis::RedisConfig>(PhantomData),
         &Coded::<receivers::aws::S3Config>(PhantomData),
+        &Coded::<receivers::aws::SecurityLakeConfig>(PhantomData),
         #[cfg(feature = "smtp")]
         &Coded::<receivers::smtp::SmtpConfig>(PhantomData),
         &Coded::<receivers::aws::SnsConfig>(PhantomData),
@@ -414,7 +416,7 @@ documentation of the service. No test uses an account of a hosted service.
                 8 |   webhook: {ulr: http://pager, secretfile: /x, timeout: 9h}
                   |             ^^^
                   |
-                  = help: expected `secret_file`, `body`, `title`, `text`, `markup`, `batch_size`, `url`, `url_file`, `ca_file`, `cert_file`, `key_file`, `proxy_url`, `headers`, `basic_auth`, `bearer_token_file` or `timeout`
+                  = help: expected `secret_file`, `body`, `title`, `text`, `markup`, `batch_size`, `google_id_token`, `url`, `url_file`, `ca_file`, `cert_file`, `key_file`, `proxy_url`, `headers`, `basic_auth`, `bearer_token_file` or `timeout`
 
                 error: unknown key `secretfile`
                  --> receivers.yaml:8:32

@@ -132,7 +132,7 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     // The path of the service stays.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
     let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
-    if ["cloudwatch_logs", "kinesis", "lambda", "s3", "sns", "sqs"].contains(&kind.name()) {
+    if ["cloudwatch_logs", "kinesis", "lambda", "s3", "security_lake", "sns", "sqs"].contains(&kind.name()) {
         lines.push("credentials_file: /etc/tiercel/secrets/aws-credentials".to_owned());
     }
     let example = kind.example().lines().chain(more.iter().copied()).map(str::to_owned);
@@ -193,4 +193,24 @@ pub(crate) fn certify(directory: &Path) {
     let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(directory.join("server.crt"), pair.cert.pem()).unwrap();
     fs::write(directory.join("server.key"), pair.signing_key.serialize_pem()).unwrap();
+}
+
+/// Serves tokens of OAuth 2 to the client `tiercel`, if its secret is in the body. A token names its grant, its scope and its
+/// number. Returns the option `oauth2`.
+#[cfg(any(feature = "kafka", feature = "smtp"))]
+pub(crate) fn serve_oauth(directory: &Path) -> Value {
+    let issued = Arc::new(std::sync::atomic::AtomicU32::new(0));
+    let url = serve(0, move |_, body| {
+        let form: std::collections::BTreeMap<_, _> = form_urlencoded::parse(body.as_bytes()).collect();
+        let value = |name: &str| form.get(name).map_or("", |value| value);
+        if (value("client_id"), value("client_secret")) != ("tiercel", "secret") {
+            return HttpResponse::Unauthorized().json(serde_json::json!({"error": "invalid_client"}));
+        }
+        let number = issued.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let token = format!("{}{}-{}-{number}", value("grant_type"), value("refresh_token"), value("scope"));
+        HttpResponse::Ok().json(serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}))
+    });
+    let secret = directory.join("client-secret");
+    fs::write(&secret, "secret\n").unwrap();
+    serde_json::json!({"token_url": url, "client_id": "tiercel", "client_secret_file": secret, "scopes": ["send"]})
 }

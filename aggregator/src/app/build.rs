@@ -23,8 +23,8 @@ use super::listeners::{Listener, Listeners};
 use super::running::Node;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
-use crate::http_input::{self, CustomData, HttpInput};
-use crate::ingest::{self, AlertSubmitter, MemorySpool, Parser};
+use crate::http_input::{self, HttpInput};
+use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::Metrics;
 use crate::{backups, dispatch, health, watchdog};
 
@@ -58,7 +58,7 @@ pub(super) async fn start(
     let archives = within(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
-    let input = core.http_input(config, &spool, &credentials, http_input_token);
+    let input = core.http_input(&spool, &credentials, http_input_token);
     let api = core.api(config, &name, &input, auth, agent_ca)?;
     let streams = api.streams.clone();
     let input = http_input::serve(listeners.http_input.listener, http_input_tls, input);
@@ -94,10 +94,12 @@ impl Core {
     ) -> anyhow::Result<Self> {
         let history = Arc::new(open_history(config)?);
         let cluster = start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
+        let custom = custom_data(config);
         // The file applies only until the cluster has a version.
         let config = CurrentConfig::new(config.shared.clone());
         sync::use_version(&cluster, &config, false).await;
-        let submitter = ingest::start(cluster.clone(), Parser::new(config.clone()), Some(history.clone()));
+        let parser = Parser::new(config.clone()).with_custom_data(custom);
+        let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
         Ok(Self { cluster, history, config, submitter, stop: CancellationToken::new() })
     }
 
@@ -125,7 +127,7 @@ impl Core {
             backups::start(cluster.clone(), schedule, stop.clone());
         }
         agents::start(cluster.clone(), submitter.clone(), stop.clone());
-        health::start(cluster.clone(), self.history.clone(), self.config.clone(), stop.clone());
+        health::start(cluster.clone(), self.history.clone(), self.parser(), stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         ingest::report_no_quorum(submitter.clone(), stop.clone());
         sync::start(cluster, &self.config, config, file, stop)
@@ -142,13 +144,7 @@ impl Core {
         archives::start(self.cluster.clone(), self.history.clone(), self.config.clone())
     }
 
-    fn http_input(
-        &self,
-        config: &Config,
-        spool: &MemorySpool,
-        credentials: &Credentials,
-        token: Option<Token>,
-    ) -> HttpInput {
+    fn http_input(&self, spool: &MemorySpool, credentials: &Credentials, token: Option<Token>) -> HttpInput {
         let metrics = Metrics {
             view: Arc::new(self.cluster.clone()),
             history: self.history.clone(),
@@ -158,7 +154,7 @@ impl Core {
             submitter: Some(self.submitter.clone()),
             credentials: Some(credentials.clone()),
         };
-        HttpInput { spool: Arc::new(spool.clone()), parser: self.parser(), custom: custom_data(config), token, metrics }
+        HttpInput { spool: Arc::new(spool.clone()), parser: self.parser(), token, metrics }
     }
 
     fn api(

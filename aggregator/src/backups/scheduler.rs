@@ -60,16 +60,12 @@ impl BackupScheduler {
     fn report(&self, now: UnixMillis) {
         let last = self.last_backup().max(self.record.succeeded_at);
         let age = last.map(|last| Duration::from_secs(now.since_ms(last) / 1000));
-        let every = format_duration(self.schedule.interval);
         // Another member may have succeeded since.
-        let (state, reason) = match (self.record.failure.as_ref().filter(|failure| Some(failure.at) > last), age) {
+        let failure = self.record.failure.as_ref().filter(|failure| Some(failure.at) > last);
+        let (state, reason) = match (failure, overdue(age, self.schedule.interval)) {
             (Some(failure), _) => (State::Failed, failure.reason.clone()),
-            (None, _) if !self.is_chosen() => (State::Ok, String::new()),
-            (None, None) => (State::Degraded, format!("no backup exists; the interval is {every}")),
-            (None, Some(age)) if age > self.schedule.interval.saturating_mul(MISSED_MAX) => {
-                (State::Degraded, format!("the last backup is {} old; the interval is {every}", format_duration(age)))
-            }
-            (None, Some(_)) => (State::Ok, String::new()),
+            (None, Some(reason)) if self.is_chosen() => (State::Degraded, reason),
+            (None, _) => (State::Ok, String::new()),
         };
         self.cluster.components().set(COMPONENT, state, &reason);
         self.cluster.components().progress(COMPONENT, PROGRESS_TIMEOUT);
@@ -131,5 +127,30 @@ impl BackupScheduler {
             Ok(())
         };
         tokio::task::spawn_blocking(work).await.context("backup task panicked")?
+    }
+}
+
+/// Returns why a backup is needed, if the last one has this age.
+fn overdue(age: Option<Duration>, interval: Duration) -> Option<String> {
+    let last = match age {
+        None => "no backup exists".to_owned(),
+        Some(age) if age > interval.saturating_mul(MISSED_MAX) => {
+            format!("the last backup is {} old", format_duration(age))
+        }
+        Some(_) => return None,
+    };
+    Some(format!("{last}; the interval is {}", format_duration(interval)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_is_overdue_after_two_intervals_or_if_there_is_none() {
+        let check = |hours: Option<u64>| overdue(hours.map(Duration::from_hours), Duration::from_hours(1));
+        assert_eq!(check(None).unwrap(), "no backup exists; the interval is 1h");
+        assert_eq!(check(Some(2)), None);
+        assert_eq!(check(Some(3)).unwrap(), "the last backup is 3h old; the interval is 1h");
     }
 }

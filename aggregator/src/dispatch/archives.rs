@@ -12,7 +12,7 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::{ArchivePage, History};
-use tiercel_notify::{DeliveryError, RejectedAlert, store_or_give_up};
+use tiercel_notify::{Batching, DeliveryError, RejectedAlert, store_or_give_up};
 use tiercel_raft::Cluster;
 use tiercel_state::{ArchiveCursor, ArchivedBatch, Command, UnixMillis};
 use tokio::time::sleep;
@@ -21,9 +21,6 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use super::circuit_breaker::CircuitBreaker;
-
-/// Limit for alerts in one request, about 2 MiB. After a leader failure at most one batch is sent twice.
-const BATCH_ALERTS_MAX: usize = 1_000;
 
 /// Interval of checks for new alerts. The history is written in the same interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -63,7 +60,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, config: CurrentConfig) -> 
                     cluster: cluster.clone(),
                     history: history.clone(),
                     circuit_breaker: CircuitBreaker::default(),
-                    batch_alerts_max: BATCH_ALERTS_MAX,
+                    batch_alerts_max: usize::MAX,
                     current_term: None,
                 };
                 let stop_worker = stop.child_token();
@@ -125,8 +122,13 @@ impl ArchiveWorker {
             let through = ArchiveCursor { received_at: self.added_at, number: accepted, ..ArchiveCursor::default() };
             return self.commit(ArchivedBatch { receiver, after, through, archived: 0, rejected: 0 }).await;
         }
-        self.batch_alerts_max = self.batch_alerts_max.min(archive.batch_alerts_max());
-        let ArchivePage { alerts, through: Some(through) } = self.read(after).await? else {
+        let Batching { alerts_max, interval } = archive.batching();
+        self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
+        let pending = accepted.saturating_sub(after.map_or(0, |after| after.number));
+        if pending < self.batch_alerts_max as u64 && self.is_too_early(after, interval).await? {
+            return Ok(POLL_INTERVAL);
+        }
+        let ArchivePage { alerts, through: Some(through) } = self.read(after, self.batch_alerts_max).await? else {
             self.succeeded(&[]);
             return Ok(POLL_INTERVAL);
         };
@@ -143,7 +145,7 @@ impl ArchiveWorker {
                 return Ok(self.failed(after, &source));
             }
         };
-        self.batch_alerts_max = BATCH_ALERTS_MAX.min(self.batch_alerts_max * 2);
+        self.batch_alerts_max = self.batch_alerts_max * 2;
         self.succeeded(&given_up);
         let read = alerts.len() as u64;
         if after.is_some_and(|after| through.number > after.number + read) {
@@ -154,9 +156,17 @@ impl ArchiveWorker {
         self.commit(ArchivedBatch { receiver, after, through, archived: read.saturating_sub(rejected), rejected }).await
     }
 
-    async fn read(&self, after: Option<ArchiveCursor>) -> anyhow::Result<ArchivePage> {
+    /// Whether the next alert has to wait for further ones.
+    async fn is_too_early(&self, after: Option<ArchiveCursor>, interval: Duration) -> anyhow::Result<bool> {
+        if interval.is_zero() {
+            return Ok(false);
+        }
+        let next = self.read(after, 1).await?.alerts.pop();
+        Ok(next.is_some_and(|next| self.cluster.now() < next.received_at.plus(interval)))
+    }
+
+    async fn read(&self, after: Option<ArchiveCursor>, alerts_max: usize) -> anyhow::Result<ArchivePage> {
         let history = self.history.clone();
-        let alerts_max = self.batch_alerts_max;
         let page = tokio::task::spawn_blocking(move || history.read_after(after, alerts_max)).await;
         page.context("the node is stopping")?.context("failed to read the history")
     }

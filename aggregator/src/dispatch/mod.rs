@@ -7,6 +7,7 @@ mod circuit_breaker;
 mod dispatcher;
 mod expired_claims;
 mod receiver_worker;
+mod rejections;
 mod window;
 
 pub use dispatcher::{Dispatch, start};

@@ -15,6 +15,7 @@ use tracing::{debug, info, warn};
 
 use super::circuit_breaker::{ATTEMPTS_MAX, CircuitBreaker, delay};
 use super::dispatcher::ClaimStore;
+use super::rejections::{Rejection, Rejections};
 use super::window::Window;
 
 /// Messages in the mailbox. All of them have the same meaning.
@@ -58,6 +59,7 @@ pub(super) struct ReceiverWorker {
     config: CurrentConfig,
     claim_store: ClaimStore,
     circuit_breaker: CircuitBreaker,
+    rejections: Rejections,
     window: Window,
     /// Claims whose attempts have not started, in order.
     ready: VecDeque<Claim>,
@@ -82,6 +84,7 @@ impl ReceiverWorker {
             config,
             claim_store,
             circuit_breaker: CircuitBreaker::default(),
+            rejections: Rejections::default(),
             window: Window::default(),
             ready: VecDeque::new(),
             under_way: BTreeSet::new(),
@@ -182,59 +185,49 @@ impl ReceiverWorker {
     /// Evaluates the result of an attempt, for the notification and for the circuit breaker.
     fn evaluate(&mut self, (id, attempt): (NotificationId, u32), end: End) -> AttemptResult {
         let receiver = &*self.receiver;
-        let (state, reason) = match &end.result {
-            Ok(reference) if !end.is_sent => return AttemptResult::Delivered { reference: reference.clone() },
-            Ok(_) => (State::Ok, String::new()),
-            Err(error @ DeliveryError::Retryable { .. }) => (State::Failed, error.to_string()),
-            Err(error @ DeliveryError::Permanent { .. }) => {
-                let command = format!("tiercelctl notifications resend --receiver {receiver}");
-                (State::Failed, format!("{error}; after a repair, run `{command}`"))
-            }
-        };
-        self.claim_store.cluster.components().set(&Component::name_of_receiver(receiver), state, &reason);
-        match end.result {
+        let component = Component::name_of_receiver(receiver);
+        let components = self.claim_store.cluster.components();
+        let failure = match end.result {
+            Ok(reference) if !end.is_sent => return AttemptResult::Delivered { reference },
             Ok(reference) => {
                 if self.circuit_breaker.is_open() {
                     info!(receiver, "receiver is available again");
                 }
+                components.set(&component, State::Ok, "");
                 self.circuit_breaker.succeeded();
+                self.rejections.accepted(id);
                 debug!(receiver, %id, attempt, "delivered notification");
-                AttemptResult::Delivered { reference }
+                return AttemptResult::Delivered { reference };
             }
-            Err(DeliveryError::Retryable { after, may_have_arrived, source }) => {
-                let random = &mut rand::rng();
-                self.circuit_breaker.failed(after, Instant::now(), random);
-                let error = cut(format!("{source:#}"));
-                if may_have_arrived && end.is_at_most_once {
-                    warn!(
-                        receiver, %id, attempt, %error,
-                        "notification failed: result unknown, not retried because of at-most-once delivery"
-                    );
-                    return AttemptResult::Failed { reason: FailureReason::ResultUnknown, error };
-                }
-                let now = self.claim_store.now();
-                if now.since_ms(end.renewed_at) >= u64::try_from(RETRY_AGE_MAX.as_millis()).unwrap_or(u64::MAX) {
-                    warn!(
-                        receiver, %id, attempt, %error,
-                        "notification failed: not delivered within 24 h, moved to dead letters"
-                    );
-                    return AttemptResult::Failed { reason: FailureReason::Expired, error };
-                }
-                warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
-                let wait = after.unwrap_or_default().max(delay(attempt, random));
-                AttemptResult::Retry { due: now.plus(wait), may_have_arrived, error }
-            }
-            Err(DeliveryError::Permanent { source }) => {
-                // A receiver that rejects everything counts as unavailable, so that not all notifications fail at once.
-                self.circuit_breaker.failed(None, Instant::now(), &mut rand::rng());
-                let error = cut(format!("{source:#}"));
-                warn!(
-                    receiver, %id, attempt, %error,
-                    "notification failed: rejected by the receiver, moved to dead letters"
-                );
-                AttemptResult::Failed { reason: FailureReason::Rejected, error }
-            }
+            Err(failure) => failure,
+        };
+        let error = cut(failure.to_string());
+        let (after, may_have_arrived, rejection) = match failure {
+            DeliveryError::Retryable { after, may_have_arrived, .. } => (after, may_have_arrived, None),
+            DeliveryError::Permanent { .. } if end.is_alert => (None, false, Some(self.rejections.rejected(id))),
+            DeliveryError::Permanent { .. } => (None, false, Some(Rejection::Final)),
+        };
+        let random = &mut rand::rng();
+        if rejection != Some(Rejection::Repeated) {
+            self.circuit_breaker.failed(after, Instant::now(), random);
         }
+        let now = self.claim_store.now();
+        let (reason, why) = if rejection == Some(Rejection::Final) {
+            (FailureReason::Rejected, "rejected by the receiver, moved to dead letters")
+        } else if may_have_arrived && end.is_at_most_once {
+            (FailureReason::ResultUnknown, "result unknown, not retried because of at-most-once delivery")
+        } else if now >= end.renewed_at.plus(RETRY_AGE_MAX) {
+            (FailureReason::Expired, "not delivered within 24 h, moved to dead letters")
+        } else {
+            warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
+            components.set(&component, State::Failed, &error);
+            let wait = after.unwrap_or_default().max(delay(attempt, random));
+            return AttemptResult::Retry { due: now.plus(wait), may_have_arrived, error };
+        };
+        warn!(receiver, %id, attempt, %error, "notification failed: {why}");
+        let command = format!("tiercelctl notifications resend --receiver {receiver}");
+        components.set(&component, State::Failed, &format!("{error}; after a repair, run `{command}`"));
+        AttemptResult::Failed { reason, error }
     }
 
     /// Commits results, with retries while this node is the leader. Claims of an earlier term expire like those of any other
@@ -330,10 +323,18 @@ struct End {
     result: Result<Option<Text>, DeliveryError>,
     /// False for an update that the receiver does not support.
     is_sent: bool,
+    /// False for an update, whose message may have been deleted.
+    is_alert: bool,
     /// Whether the notification must not be sent again if the result is unknown.
     is_at_most_once: bool,
     /// When the notification was last updated.
     renewed_at: UnixMillis,
+}
+
+impl End {
+    fn unsent(result: Result<Option<Text>, DeliveryError>, renewed_at: UnixMillis) -> Self {
+        Self { result, is_sent: false, is_alert: false, is_at_most_once: false, renewed_at }
+    }
 }
 
 /// Sends a claimed notification with one configuration, even if it is replaced meanwhile. Returns `None` if the claim is no
@@ -344,19 +345,14 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
         Ok(notification) => notification,
         Err(error) => {
             let result = Err(DeliveryError::Permanent { source: anyhow::Error::new(error) });
-            return Some(End { result, is_sent: false, is_at_most_once: false, renewed_at: claim_store.now() });
+            return Some(End::unsent(result, claim_store.now()));
         }
     };
     let notifier = config.notifier(&notification.receiver)?;
     if config.receivers.get(&notification.receiver).is_none() {
         // Only the removed receiver could update its message.
         if notification.event != NotificationEvent::Alert {
-            return Some(End {
-                result: Ok(None),
-                is_sent: false,
-                is_at_most_once: false,
-                renewed_at: notification.renewed_at(),
-            });
+            return Some(End::unsent(Ok(None), notification.renewed_at()));
         }
         (notification.reference, notification.thread) = (None, None);
     }
@@ -367,7 +363,14 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
     }
     let result = notifier.deliver_within(left, &notification).await;
     let is_sent = notifier.sends(&notification);
-    Some(End { result, is_sent, is_at_most_once: notifier.is_at_most_once(), renewed_at: notification.renewed_at() })
+    let is_alert = notification.event == NotificationEvent::Alert;
+    Some(End {
+        result,
+        is_sent,
+        is_alert,
+        is_at_most_once: notifier.is_at_most_once(),
+        renewed_at: notification.renewed_at(),
+    })
 }
 
 fn cut(mut text: String) -> Text {

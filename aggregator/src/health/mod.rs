@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context};
-use tiercel_aggregator_config::CurrentConfig;
 use tiercel_health::{Component, Components, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
@@ -16,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::alerts::Outages;
+use crate::ingest::Parser;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,6 +24,10 @@ const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The writer of the history may need seconds to apply the retention.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A leader that cannot serve resigns after this many rounds, and again after as many. After a pause of the whole process,
+/// its actors only seem stuck.
+const FATAL_ROUNDS_MAX: u32 = 5;
 
 const HISTORY: &str = "history";
 
@@ -46,8 +50,9 @@ pub(crate) fn report_progress<A: Actor<Context = Context<A>>>(
 }
 
 /// Runs until `stop` is cancelled. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, history: Arc<History>, config: CurrentConfig, stop: CancellationToken) {
-    let mut monitor = Monitor { cluster, history, config, writer_rounds: None, outages: Outages::default() };
+pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {
+    let mut monitor =
+        Monitor { cluster, history, parser, writer_rounds: None, fatal_rounds: 0, outages: Outages::default() };
     tokio::spawn(async move {
         loop {
             monitor.round().await;
@@ -61,8 +66,9 @@ pub fn start(cluster: Cluster, history: Arc<History>, config: CurrentConfig, sto
 struct Monitor {
     cluster: Cluster,
     history: Arc<History>,
-    config: CurrentConfig,
+    parser: Parser,
     writer_rounds: Option<u64>,
+    fatal_rounds: u32,
     outages: Outages,
 }
 
@@ -78,6 +84,12 @@ impl Monitor {
             Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
             Some(_) | None => {}
+        }
+        self.fatal_rounds = if health.components.iter().any(Component::is_fatal) { self.fatal_rounds + 1 } else { 0 };
+        if self.fatal_rounds >= FATAL_ROUNDS_MAX {
+            // Otherwise nobody would be notified, not even of this.
+            self.cluster.resign().await;
+            self.fatal_rounds = 0;
         }
     }
 
@@ -96,7 +108,7 @@ impl Monitor {
     /// Only the leader sends. The others copy what it knows, so that they show the same and can continue as the leader.
     fn update_receivers(&self, health: &Health) {
         let components = self.cluster.components();
-        let receivers = &self.config.get().receivers;
+        let receivers = &self.parser.config().get().receivers;
         let leader = self.cluster.status().leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
         let copied = leader.iter().flat_map(|leader| &leader.components).filter(|it| it.receiver().is_some());
         copied.for_each(|component| components.adopt(component.clone()));
@@ -121,7 +133,7 @@ impl Monitor {
         if self.cluster.leads().is_err() {
             return;
         }
-        let (now, receivers) = (self.cluster.now(), &self.config.get().receivers);
+        let (now, receivers) = (self.cluster.now(), &self.parser.config().get().receivers);
         let recent: BTreeSet<_> = self.cluster.read(|state| {
             let recent = state.dead_letter_times().filter(|(_, at)| at.plus(LOSS_SHOWN) > now);
             recent.map(|(receiver, _)| receiver.clone()).collect()
@@ -135,10 +147,10 @@ impl Monitor {
 
     /// Proposes them without the batcher, which may be what has failed. Returns false to try again.
     async fn raise_alerts(&self) -> bool {
-        let config = self.config.get();
+        let config = self.parser.config().get();
         let now = self.cluster.now();
         let alerts = self.outages.alerts(now).into_iter();
-        let alerts = alerts.filter_map(|alert| config.route_alert((&alert).into(), Sender::cluster(), now).ok());
+        let alerts = alerts.filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok());
         let items: Vec<Item> = alerts.map(Item::Alert).collect();
         if items.is_empty() {
             return true;

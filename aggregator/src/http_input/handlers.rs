@@ -71,9 +71,7 @@ pub(super) async fn test(request: HttpRequest, input: web::Data<HttpInput>) -> H
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
     }
-    let mut alert = test_alert(now(&input));
-    input.custom.add_to(&mut alert);
-    let alert = input.parser.validate(&alert, sender(&request));
+    let alert = input.parser.validate(&test_alert(now(&input)), sender(&request));
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
@@ -156,7 +154,6 @@ fn convert(input: &HttpInput, sender: Sender, document: Document) -> Result<Stor
     if alert.time == Timestamp(0) {
         alert.time = now(input);
     }
-    input.custom.add_to(&mut alert);
     input
         .parser
         .validate(&alert, sender)

@@ -5,7 +5,6 @@
 //! the request. Without a token or client certificates anybody can send alerts, so the default is to listen on loopback.
 
 mod body;
-mod custom;
 mod handlers;
 #[cfg(test)]
 mod tests;
@@ -27,8 +26,6 @@ use tiercel_http_server::Settings;
 use crate::ingest::Parser;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
-pub use custom::CustomData;
-
 /// Twice the number of requests that can wait for the cluster, so that `/healthz` and `/metrics` respond meanwhile.
 const SETTINGS: Settings =
     Settings { key: "listen.http_input", workers: 2, connections_max: 2048, cancels_requests: false };
@@ -39,8 +36,6 @@ pub struct HttpInput {
     pub spool: Arc<dyn StoreAlerts>,
     /// Applies the routes of this node to alerts.
     pub parser: Parser,
-    /// Added to each alert.
-    pub custom: CustomData,
     /// Senders must present it, if there is one.
     pub token: Option<Token>,
     /// Source of `/metrics`. Requests are counted in its `inputs`.

@@ -17,8 +17,8 @@ use tiercel_state::Route;
 use tiercel_tls::{Role, https_config};
 
 use super::body::BODY_BYTES_MAX;
-use super::{CustomData, HttpInput, serve};
-use crate::ingest::Parser;
+use super::{HttpInput, serve};
+use crate::ingest::{CustomData, Parser};
 use crate::metrics::Metrics;
 
 struct TestServer {
@@ -41,9 +41,9 @@ impl TestServer {
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let parser = Parser::new(Route::root("audit".into(), Vec::new()));
+        let parser = Parser::new(Route::root("audit".into(), Vec::new())).with_custom_data(custom);
         let inputs = metrics.inputs.clone();
-        let input = HttpInput { spool: cluster.clone(), parser, custom, token, metrics };
+        let input = HttpInput { spool: cluster.clone(), parser, token, metrics };
         actix_web::rt::spawn(serve(listener, tls, input).unwrap());
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder().tls_certs_only([]).build().unwrap();

@@ -3,6 +3,7 @@
 mod actor;
 mod batcher;
 mod bundles;
+mod custom;
 mod heartbeats;
 mod memory_spool;
 mod no_quorum_report;
@@ -14,6 +15,7 @@ mod session;
 mod stats;
 mod submit;
 
+pub use custom::CustomData;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;
 pub use no_quorum_report::report_no_quorum;

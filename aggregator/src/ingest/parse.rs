@@ -12,6 +12,8 @@ use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Origin, Sender, SenderKind, StoredAlert, is_reserved};
 
+use super::CustomData;
+
 /// Limit for the reason of an invalid item, which may quote data of the agent.
 const REASON_BYTES_MAX: usize = 256;
 
@@ -36,13 +38,19 @@ const REPORTED_HOSTNAME: &str = "tiercel.reported_hostname";
 #[derive(Debug, Clone)]
 pub struct Parser {
     config: CurrentConfig,
+    custom: Arc<CustomData>,
     replaced_hostnames: Arc<AtomicU64>,
 }
 
 impl Parser {
     /// Creates a parser that uses the routes of the current configuration.
     pub fn new(config: impl Into<CurrentConfig>) -> Self {
-        Self { config: config.into(), replaced_hostnames: Arc::default() }
+        Self { config: config.into(), custom: Arc::default(), replaced_hostnames: Arc::default() }
+    }
+
+    /// Adds these fields and tags to each alert, before it is routed.
+    pub fn with_custom_data(self, custom: CustomData) -> Self {
+        Self { custom: Arc::new(custom), ..self }
     }
 
     /// Number of alerts whose host name was replaced by the name of their agent.
@@ -110,6 +118,12 @@ impl Parser {
         if sender.kind == SenderKind::Agent && !config.honor_hostnames.contains(&sender.name) {
             self.check_hostname(&mut message, &sender.name);
         }
+        if !self.custom.is_empty() {
+            message.truncate();
+            let mut alert = Alert::try_from(message)?;
+            self.custom.add_to(&mut alert);
+            message = (&alert).into();
+        }
         config.route_alert(message, sender, wall_clock())
     }
 
@@ -172,6 +186,24 @@ mod tests {
         let mut truncated = v1::Alert::from(&alert);
         truncated.truncate();
         check(&alert, &Alert::try_from(truncated).unwrap());
+    }
+
+    #[test]
+    fn custom_fields_are_added_to_the_alerts_of_agents() {
+        let custom = CustomData { fields: vec![("cluster".into(), "prod".into())], ..CustomData::default() };
+        let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
+        alert.processes.push(tiercel_alert::ProcessSummary {
+            pid: 7,
+            started_at: alert.time,
+            exe_path: "/bin/sh".into(),
+            command_line: "sh".into(),
+            user: "root".into(),
+        });
+        let parser = Parser::new(Route::root("hook".into(), Vec::new()));
+        let plain = parser.validate(&alert, testing::agent("web-1")).unwrap();
+        let stored = parser.with_custom_data(custom).validate(&alert, testing::agent("web-1")).unwrap();
+        assert_eq!(stored.decode().unwrap().field("cluster"), Some(&FieldValue::Text("prod".into())));
+        assert!(!plain.processes.is_empty() && stored.processes == plain.processes);
     }
 
     #[test]

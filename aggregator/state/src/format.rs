@@ -11,3 +11,6 @@ pub(crate) const RETURNING_ATTACKS_FORMAT: u32 = 3;
 
 /// Since this format, messages about groups are stored and updated.
 pub(crate) const GROUP_MESSAGES_FORMAT: u32 = 3;
+
+/// Since this format, receivers hear of a second node that has a finding.
+pub(crate) const FURTHER_NODES_FORMAT: u32 = 3;

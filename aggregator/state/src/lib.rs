@@ -64,7 +64,7 @@ pub use routing::time_interval::{Period, TimeInterval};
 pub use suppress::silences::{Matchers, Silence, SilenceState};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::findings::{
-    Acknowledgement, Classification, Decision, FindingStatus, NewStatus, Resolution, TrackedFinding,
+    Acknowledgement, AlertCounts, Classification, Decision, FindingStatus, NewStatus, Resolution, TrackedFinding,
 };
 pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;

@@ -175,6 +175,8 @@ pub struct FindingGroup {
     /// Time of the last alert.
     pub until: UnixMillis,
     pub spreads: Vec<FindingSpread>,
+    /// Those of the findings in `spreads`.
+    pub fingerprints: Vec<u128>,
     /// Number of further findings.
     pub omitted: u64,
 }

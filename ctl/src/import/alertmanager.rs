@@ -1,6 +1,7 @@
 //! Converts the configuration of Alertmanager. Its labels become those of the alerts that falcosidekick sends to it.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use regex::Regex;
@@ -33,8 +34,9 @@ const NO_ALERT: &str = "priority < emergency";
 /// The names of the converted receivers of each receiver. Alertmanager's have any number of integrations, ours one.
 type Names = BTreeMap<String, Vec<String>>;
 
+static TABLE: LazyLock<Value> = LazyLock::new(|| parse(include_str!("alertmanager.yaml")).expect("tests read it"));
+
 pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
-    let table = parse(include_str!("alertmanager.yaml"))?;
     let source = parse(text)?;
     expect_one_of(&source, ["route", "receivers", "global"].into_iter().chain(CHARTS), "Alertmanager")?;
     let root = converter.chart(Section::root(&source), &CHARTS);
@@ -42,7 +44,7 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     let mut names = Names::new();
     for receiver in root.items("receivers") {
         let name = converter.take(&receiver, "name").map(|name| name.text()).unwrap_or_default();
-        let converted = integrations(&table, &name, &receiver, converter);
+        let converted = integrations(&TABLE, &name, &receiver, converter);
         names.insert(name, converted.iter().map(|it| it["name"].as_str().unwrap_or_default().to_owned()).collect());
         receivers.extend(converted);
     }
@@ -71,7 +73,7 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
         set(&mut target, "inhibit_rules", inhibit_rules.into());
     }
     set(&mut target, "receivers", receivers.into());
-    converter.leave_out_rest(&root, &table["left_out"]);
+    converter.leave_out_rest(&root, &TABLE["left_out"]);
     Ok(target)
 }
 
@@ -87,7 +89,7 @@ fn integrations(table: &Value, name: &str, receiver: &Section<'_>, converter: &m
             };
             let mut options = json!({});
             converter.apply(rules, &integration, &mut options);
-            converter.apply(&table["common"], &integration, &mut options);
+            converter.apply_rest(&table["common"], rules, &integration, &mut options);
             let global = Section::root(integration.root).get("global.http_config").filter(|_| kind != "smtp");
             if let Some(http) = integration.get("http_config").or(global) {
                 converter.apply(&table["http_config"], &http, &mut options);
@@ -259,7 +261,7 @@ fn matcher([name, operator, value]: [&str; 3], source: &Section<'_>, converter: 
 }
 
 /// Returns the label of an alert that falcosidekick sends under this name.
-fn label(name: &str) -> String {
+pub(super) fn label(name: &str) -> String {
     /// Their fields have several levels. In other fields, only the first underline is a dot.
     const NESTED: [&str; 3] = ["k8s_", "container_", "ka_"];
     const CLASSES: [&str; 7] = ["proc_", "fd_", "user_", "group_", "evt_", "thread_", "ct_"];

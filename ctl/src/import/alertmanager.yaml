@@ -1,11 +1,11 @@
 # Settings of Alertmanager. converter.rs describes the rules.
 left_out:
-  templates: they are Go templates; write them again as `title`, `text` or `body` of receivers
+  templates: files are not read; write their templates again as `title`, `text` or `body` of receivers
   global: no receiver uses it
 
 # Settings of all receivers.
 common:
-  send_resolved: {"false": "", else: "- findings are resolved by people or by time, without a notification"}
+  send_resolved: "- PagerDuty, Opsgenie, Splunk On-Call, Telegram and bots of Slack always hear of resolved findings, the others never"
 
   title: &message "- messages are made from the alert; change `title` and `text` of the receiver"
   title_link: *message
@@ -66,10 +66,10 @@ http_config:
   authorization.credentials: secret bearer_token_file
   authorization.credentials_file: bearer_token_file
   proxy_url: proxy_url
-  proxy_from_environment: ""
+  proxy_from_environment: {"true": "", else: "- the variables HTTPS_PROXY and NO_PROXY are always used"}
   no_proxy: "- use the environment variable NO_PROXY"
   follow_redirects: "- redirects are followed to the same host only"
-  enable_http2: ""
+  enable_http2: {"false": "", else: "- HTTP/1.1 is used"}
   http_headers: "- add them to `headers`"
   tls_config.ca_file: ca_file
   tls_config.cert_file: cert_file
@@ -82,14 +82,17 @@ http_config:
 
 receivers:
   webhook_configs:
-    kind: webhook
-    hint: the body is an alert in the format of Falco, not of Alertmanager; `body` can change it
+    kind: alertmanager_webhook
+    hint: of the output fields, only k8s_ns_name, k8s_pod_name and container_name are labels; add others to `labels`
+    send_resolved: send_resolved
     url: url
     url_file: url_file
     max_alerts: {"0": "", else: "- a notification of a group has a limited size"}
     timeout: timeout
   slack_configs:
     kind: slack
+    title: notification title
+    text: notification text
     api_url: secret url_file
     api_url_file: url_file
     /global.slack_api_url: secret url_file
@@ -98,11 +101,14 @@ receivers:
     username: username
   discord_configs:
     kind: discord
+    title: notification title
+    message: notification text
     webhook_url: secret url_file
     webhook_url_file: url_file
     username: username
   mattermost_configs:
     kind: mattermost
+    text: notification text
     webhook_url: secret url_file
     webhook_url_file: url_file
     /global.mattermost_webhook_url: secret url_file
@@ -111,11 +117,15 @@ receivers:
     username: username
   msteams_configs:
     kind: teams
+    title: notification title
+    text: notification text
     hint: Microsoft has retired these connectors; create a workflow and use its URL
     webhook_url: secret url_file
     webhook_url_file: url_file
   msteamsv2_configs:
     kind: teams
+    title: notification title
+    text: notification text
     webhook_url: secret url_file
     webhook_url_file: url_file
   email_configs:
@@ -142,20 +152,23 @@ receivers:
     tls_config.ca_file: ca_file
     tls_config.cert_file: cert_file
     tls_config.key_file: key_file
-    headers: "- set `subject`"
+    headers.subject: notification subject
   sns_configs:
     kind: sns
+    options: {format: text}
     topic_arn: topic_arn
     sigv4.region: region
     sigv4.secret_key: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
     sigv4.access_key: "- write it to the `credentials_file`"
     sigv4.role_arn: role_arn
+    sigv4.external_id: external_id
     sigv4.profile: "- not supported"
     phone_number: "- a topic is required"
     target_arn: "- a topic is required"
     api_url: url
   pagerduty_configs:
     kind: pagerduty
+    description: notification title
     routing_key: secret routing_key_file
     routing_key_file: routing_key_file
     service_key: secret routing_key_file (it must belong to an integration with Events API v2)
@@ -164,6 +177,8 @@ receivers:
     /global.pagerduty_url: url
   opsgenie_configs:
     kind: opsgenie
+    message: notification title
+    description: notification text
     api_key: secret api_key_file
     api_key_file: api_key_file
     /global.opsgenie_api_key: secret api_key_file
@@ -172,6 +187,7 @@ receivers:
     /global.opsgenie_api_url: {"https://api.opsgenie.com/": "", else: "url={}/v2/alerts"}
   telegram_configs:
     kind: telegram
+    message: notification text
     bot_token: secret token_file
     bot_token_file: token_file
     /global.telegram_bot_token: secret token_file
@@ -183,6 +199,8 @@ receivers:
     parse_mode: "- messages are plain text"
   victorops_configs:
     kind: splunk_oncall
+    entity_display_name: notification title
+    state_message: notification text
     api_key: secret url_file (write the URL of the REST endpoint, with this key and the routing key)
     /global.victorops_api_key: secret url_file (write the URL of the REST endpoint, with this key and the routing key)
     routing_key: "- it belongs to the URL"

@@ -7,6 +7,9 @@
 //! brokers: list brokers                   # the option with a list; the setting can have commas
 //! customheaders: map headers              # the option with keys and values; the setting can be `a:b,c:d`
 //! templatedfields: template fields        # the same with Go templates of values, which become templates of Jinja
+//! messageformat: event title              # the option with a Go template about an alert of falcosidekick
+//! text: notification text                 # the same for a notification of Alertmanager
+//! extralabels: labels labels              # the option with a label for each of these output fields
 //! webhookurl: secret url_file             # the option with the path of a file, which gets the value
 //! endpoint: path url                      # added to the end of the option, after `/`
 //! port: port address                      # the same, after `:`
@@ -30,15 +33,18 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use tiercel_rest::Secret;
 
-use super::go_template::jinja;
+use super::go_template::{Dot, jinja};
 
-/// Keys of a table that are not settings: the kind of the receiver, whether it is an archive, and what to check.
-const RESERVED: [&str; 3] = ["kind", "archive", "hint"];
+/// Keys of a table that are not settings: the kind of the receiver, whether it is an archive, options that it always has,
+/// and what to check.
+const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
 
 const NO_EQUIVALENT: &str = "no equivalent";
 
 /// Words in the names of headers with secrets.
 const SECRET_NAMES: [&str; 8] = ["auth", "token", "key", "secret", "password", "cookie", "credential", "signature"];
+
+const TOKEN_CHARS_MIN: usize = 20;
 
 /// A part of the source.
 #[derive(Debug, Clone)]
@@ -167,6 +173,9 @@ impl Converter {
 
     /// Converts all settings of a section that the table contains.
     pub(super) fn apply(&mut self, table: &Value, section: &Section<'_>, target: &mut Value) {
+        for (option, value) in table["options"].as_object().into_iter().flatten() {
+            set(target, option, value.clone());
+        }
         for (name, rule) in rules(table) {
             let shared = name.strip_prefix('/').map(|name| (Section::root(section.root), name));
             let is_shared = shared.is_some();
@@ -175,6 +184,12 @@ impl Converter {
                 self.convert(rule, &setting, target, is_shared);
             }
         }
+    }
+
+    /// Converts the settings of a `common` table that the `own` one does not have.
+    pub(super) fn apply_rest(&mut self, common: &Value, own: &Value, section: &Section<'_>, target: &mut Value) {
+        let rest = rules(common).filter(|(name, _)| own.get(name).is_none());
+        self.apply(&rest.map(|(name, rule)| (name, rule.clone())).collect(), section, target);
     }
 
     fn convert<'a>(&mut self, rule: &'a Value, setting: &Section<'_>, target: &mut Value, is_shared: bool) {
@@ -190,13 +205,16 @@ impl Converter {
             return;
         }
         let text = setting.text();
-        let is_secret = |part: &String| may_be_secret(part) || name == "url" && has_secret_path(part);
+        let is_secret = |part: &String| has_credentials(part) || rest == "url" && has_secret_path(part);
         let is_secret = setting.list().iter().any(is_secret);
         match verb {
             "-" => self.leave_out(&setting.path, rest),
             "secret" => self.secret(option, setting, about, target),
             "map" => self.map(option, setting, target),
             "template" => self.templates(option, setting, target),
+            "event" => self.message(option, setting, Dot::Event, target),
+            "notification" => self.message(option, setting, Dot::Notification, target),
+            "labels" => setting.list().iter().for_each(|field| add_label(target, field)),
             "host" | "hosts" => self.hosts(option, verb == "host", setting, target),
             _ if rule.is_empty() => {}
             _ if text.contains("{{") => {
@@ -244,16 +262,26 @@ impl Converter {
 
     fn templates(&mut self, option: &str, setting: &Section<'_>, target: &mut Value) {
         for (key, value) in setting.entries() {
-            let Some(template) = jinja(&value) else {
-                let reason =
-                    format!("it is a Go template; write it again in the syntax of Jinja and add it to `{option}`");
-                self.leave_out(&format!("{}.{key}", setting.path), &reason);
-                continue;
-            };
-            let mut entries = target.pointer(&pointer(option)).cloned().unwrap_or_default();
-            entries[key] = template.into();
-            set(target, option, entries);
+            match jinja(&value, Dot::Fields) {
+                Ok(template) => insert(target, option, &key, template),
+                Err(name) => self.leave_out_template(&format!("{}.{key}", setting.path), &name, option),
+            }
         }
+    }
+
+    fn message(&mut self, option: &str, setting: &Section<'_>, dot: Dot, target: &mut Value) {
+        match jinja(&setting.text(), dot) {
+            Ok(template) => set(target, option, template.into()),
+            Err(name) => self.leave_out_template(&setting.path, &name, option),
+        }
+    }
+
+    fn leave_out_template(&mut self, path: &str, name: &str, option: &str) {
+        let name = if has_credentials(name) || has_token(name, TOKEN_CHARS_MIN) { "a text" } else { name };
+        self.leave_out(
+            path,
+            &format!("the template has `{name}`; write it again in the syntax of Jinja, in `{option}`"),
+        );
     }
 
     fn map(&mut self, option: &str, setting: &Section<'_>, target: &mut Value) {
@@ -268,12 +296,10 @@ impl Converter {
             if is_header && name == "authorization" && value.starts_with("Bearer ") {
                 let setting = Section { path, ..setting.clone() };
                 self.secret("bearer_token_file", &setting, "(without `Bearer`)", target);
-            } else if may_be_secret(&value) || is_header && SECRET_NAMES.iter().any(|word| name.contains(word)) {
+            } else if has_credentials(&value) || is_header && is_secret_header(&name, &value) {
                 self.leave_out(&path, &format!("it may be a secret; add it to `{option}` yourself"));
             } else {
-                let mut entries = target.pointer(&pointer(option)).cloned().unwrap_or_default();
-                entries[key] = value.into();
-                set(target, option, entries);
+                insert(target, option, &key, value);
             }
         }
     }
@@ -292,6 +318,11 @@ impl Converter {
     /// Returns whether the result refers to files with secrets.
     pub(super) fn has_secrets(&self) -> bool {
         !self.secrets.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn secret_contents(&self) -> Vec<String> {
+        self.contents.iter().map(|Secret(content)| content.clone()).collect()
     }
 
     /// Writes the files with secrets.
@@ -369,6 +400,21 @@ pub(super) fn set(target: &mut Value, option: &str, value: Value) {
     *place = value;
 }
 
+/// Adds an entry to an option. Its key can have dots.
+fn insert(target: &mut Value, option: &str, key: &str, value: String) {
+    let mut entries = target.pointer(&pointer(option)).cloned().unwrap_or_default();
+    entries[key] = value.into();
+    set(target, option, entries);
+}
+
+/// Makes an output field a label, with the name that falcosidekick gives it, unless there is one.
+pub(super) fn add_label(options: &mut Value, field: &str) {
+    let name = field.replace(['[', ']'], "").replace(|next: char| !next.is_ascii_alphanumeric(), "_");
+    if options["labels"][&name].is_null() {
+        insert(options, "labels", &name, format!("{{{{ output_fields[{}] }}}}", Value::from(field)));
+    }
+}
+
 /// Returns whether an option is set, directly or as a file.
 pub(super) fn has(target: &Value, option: &str) -> bool {
     let name = option.trim_end_matches("_file");
@@ -419,14 +465,14 @@ fn file_name(path: &str) -> String {
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 
-/// Returns whether a text looks like a secret, or like a URL with one: too many are better than one that is printed.
-fn may_be_secret(text: &str) -> bool {
-    /// Tokens have at least this length.
-    const LENGTH_MIN: usize = 20;
-    match text.split_once("://") {
-        Some((_, address)) => address.contains(['@', '?']),
-        None => has_token(text, LENGTH_MIN),
-    }
+/// Returns whether a text is a URL with a password or a query.
+fn has_credentials(text: &str) -> bool {
+    text.split_once("://").is_some_and(|(_, address)| address.contains(['@', '?']))
+}
+
+/// Too many are better than one that is printed.
+fn is_secret_header(name: &str, value: &str) -> bool {
+    SECRET_NAMES.iter().any(|word| name.contains(word)) || has_token(value, TOKEN_CHARS_MIN)
 }
 
 /// Returns whether the path of a URL contains a token, as those of webhooks do. Hyphens often split it.

@@ -39,7 +39,7 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     if let Some(config) = values.get("falcosidekick.config").filter(|_| source["falcosidekick"]["enabled"] == false) {
         converter.leave_out(&config.path, "`falcosidekick.enabled` is false");
     } else if let Some(config) = values.get("falcosidekick.config") {
-        let config = falcosidekick::convert_section(&Section::root(config.value), converter)?;
+        let config = falcosidekick::convert_section(&Section::root(config.value), converter);
         for section in Section::root(&config).children() {
             set(&mut target, &format!("aggregator.config.{}", section.path), section.value.clone());
         }

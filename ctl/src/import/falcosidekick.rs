@@ -1,12 +1,13 @@
 //! Converts the configuration of falcosidekick: its YAML file, its environment variables, or the values of a Helm chart.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, discard, rules, set};
-use super::{expect_one_of, parse};
+use super::converter::{Converter, Section, add_label, discard, rules, set};
+use super::{Input, expect_one_of, parse};
 
 /// Where the values of the charts of Falco and of falcosidekick contain the configuration.
 const CHARTS: [&str; 2] = ["falcosidekick.config", "config"];
@@ -18,28 +19,38 @@ const PRIORITIES: [&str; 8] =
 /// Directory of client certificates, if the configuration has none.
 const CERTIFICATES: &str = "/etc/certs";
 
-pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
-    let source = if is_environment(text) { environment(text, &table()?, converter)? } else { parse(text)? };
-    let table = table()?;
-    let names = ["general", "outputs", "providers"].into_iter().flat_map(|part| rules(&table[part]));
+/// The settings of client certificates, with their options and their default names.
+const CLIENT_FILES: [(&str, &str, &str); 3] = [
+    ("mutualtlsclient.certfile", "cert_file", "client.crt"),
+    ("mutualtlsclient.keyfile", "key_file", "client.key"),
+    ("mutualtlsclient.cacertfile", "ca_file", "ca.crt"),
+];
+
+const DISABLED: &str = "disabled in falcosidekick";
+const NO_MUTUAL_TLS: &str = "no output uses it";
+
+static TABLE: LazyLock<Value> = LazyLock::new(|| parse(include_str!("falcosidekick.yaml")).expect("tests read it"));
+
+pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
+    let source = match input {
+        Input::Variables(variables) => environment(variables, converter)?,
+        Input::Text(text) if is_environment(&text) => environment(variables(&text)?, converter)?,
+        Input::Text(text) => parse(&text)?,
+    };
+    let names = ["general", "outputs", "providers"].into_iter().flat_map(|part| rules(&TABLE[part]));
     expect_one_of(&source, names.map(|(name, _)| name).chain(CHARTS), "falcosidekick")?;
     let config = converter.chart(Section::root(&source), &CHARTS);
-    convert_section(&config, converter)
-}
-
-fn table() -> anyhow::Result<Value> {
-    parse(include_str!("falcosidekick.yaml"))
+    Ok(convert_section(&config, converter))
 }
 
 /// Converts the part of a file that contains the configuration.
-pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Value> {
-    let table = table()?;
+pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -> Value {
     let mut target = json!({});
-    converter.apply(&table["general"], config, &mut target);
-    finish_input(config, &mut target);
-    outputs(&table, config, converter, &mut target);
-    converter.leave_out_rest(config, &Value::Null);
-    Ok(target)
+    converter.apply(&TABLE["general"], config, &mut target);
+    finish_input(config, converter, &mut target);
+    outputs(&TABLE, config, converter, &mut target);
+    converter.leave_out_rest(config, &json!({"mutualtlsclient": NO_MUTUAL_TLS, "mutualtlsfilespath": NO_MUTUAL_TLS}));
+    target
 }
 
 fn is_environment(text: &str) -> bool {
@@ -48,24 +59,32 @@ fn is_environment(text: &str) -> bool {
     name.is_some_and(|name| name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_'))
 }
 
-/// Reads lines such as `SLACK_WEBHOOKURL=...` into the structure of the YAML file.
-fn environment(text: &str, table: &Value, converter: &mut Converter) -> anyhow::Result<Value> {
-    let mut paths: Vec<String> = rules(&table["general"]).map(|(name, _)| name.to_owned()).collect();
-    for (section, own) in rules(&table["outputs"]).chain(rules(&table["providers"])) {
-        let names = rules(own).chain(rules(&table["common"])).map(|(name, _)| name);
-        paths.extend(names.map(|name| format!("{section}.{name}")));
-    }
-    let mut source = json!({});
-    for (index, line) in text.lines().map(str::trim).enumerate() {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
+/// Reads lines such as `SLACK_WEBHOOKURL=...`.
+fn variables(text: &str) -> anyhow::Result<Vec<(String, String)>> {
+    let lines = text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let pairs = lines.map(|(index, line)| {
         let pair = line.trim_start_matches("export ").split_once('=');
         let (name, value) = pair.with_context(|| format!("line {}: expected NAME=value", index + 1))?;
         let quoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-        match paths.iter().find(|path| path.replace('.', "_").eq_ignore_ascii_case(name)) {
-            Some(path) => set(&mut source, path, quoted.unwrap_or(value).into()),
-            None => converter.leave_out(name, "unknown variable"),
+        Ok((name.to_owned(), quoted.unwrap_or(value).to_owned()))
+    });
+    pairs.collect()
+}
+
+/// Puts variables into the structure of the YAML file.
+fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> anyhow::Result<Value> {
+    let mut paths: Vec<String> = rules(&TABLE["general"]).map(|(name, _)| name.to_owned()).collect();
+    paths.extend(CLIENT_FILES.map(|(setting, ..)| setting.to_owned()));
+    paths.push("mutualtlsfilespath".to_owned());
+    for (section, own) in rules(&TABLE["outputs"]).chain(rules(&TABLE["providers"])) {
+        let names = rules(own).chain(rules(&TABLE["common"])).map(|(name, _)| name);
+        paths.extend(names.map(|name| format!("{section}.{name}")));
+    }
+    let mut source = json!({});
+    for (name, value) in variables {
+        match paths.iter().find(|path| path.replace('.', "_").eq_ignore_ascii_case(&name)) {
+            Some(path) => set(&mut source, path, value.trim_end().into()),
+            None => converter.leave_out(&name, "unknown variable"),
         }
     }
     anyhow::ensure!(
@@ -76,7 +95,7 @@ fn environment(text: &str, table: &Value, converter: &mut Converter) -> anyhow::
 }
 
 /// Joins address and port, and removes certificates that falcosidekick does not use.
-fn finish_input(config: &Section<'_>, target: &mut Value) {
+fn finish_input(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     if let Some(listen) = target.get_mut("listen") {
         let text = |name: &str, default: &str| config.get(name).map_or_else(|| default.to_owned(), |it| it.text());
         let address = text("listenaddress", "0.0.0.0");
@@ -85,11 +104,11 @@ fn finish_input(config: &Section<'_>, target: &mut Value) {
     }
     let Some(input) = target.get_mut("http_input").and_then(Value::as_object_mut) else { return };
     if !is_on(config, "tlsserver.deploy") {
-        input.shift_remove("tls");
+        input.shift_remove("tls").inspect(|_| converter.leave_out("tlsserver", DISABLED));
     } else if let Some(tls) = input.get_mut("tls").and_then(Value::as_object_mut)
         && !is_on(config, "tlsserver.mutualtls")
     {
-        tls.shift_remove("client_ca_file");
+        tls.shift_remove("client_ca_file").inspect(|_| converter.leave_out("tlsserver.cacertfile", DISABLED));
     }
     if input.is_empty() {
         target.as_object_mut().map(|target| target.shift_remove("http_input"));
@@ -108,16 +127,22 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
         let Some(output) = config.get(name) else { continue };
         let Some(addresses) = addresses(&output, rules) else {
             converter.mark(&output);
-            converter.leave_out(name, "disabled in falcosidekick");
+            converter.leave_out(name, DISABLED);
+            continue;
+        };
+        let Some(kind) = rules["kind"].as_str() else {
+            let reason = self::rules(rules).find_map(|(_, rule)| rule.as_str()?.strip_prefix("- "));
+            converter.mark(&output);
+            converter.leave_out(name, reason.unwrap_or_default());
             continue;
         };
         let mut options = json!({});
         converter.apply(rules, &output, &mut options);
-        let Some(kind) = rules["kind"].as_str() else {
-            converter.mark(&output);
-            continue;
-        };
-        converter.apply(&table["common"], &output, &mut options);
+        converter.apply_rest(&table["common"], rules, &output, &mut options);
+        if ["alertmanager", "loki"].contains(&kind) {
+            let custom = ["custom_fields", "templated_fields"].map(|key| target["http_input"][key].as_object());
+            custom.into_iter().flatten().flatten().for_each(|(field, _)| add_label(&mut options, field));
+        }
         // Webhooks have credentials of their own.
         if let Some((provider, _)) = name.split_once('.').filter(|_| kind != "webhook")
             && let Some(settings) = config.get(provider)
@@ -125,10 +150,10 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
             converter.apply(&table["providers"][provider], &settings, &mut options);
             if let Some(options) = options.as_object_mut().filter(|_| is_on(&settings, "useirsa")) {
                 // The service account has this role already.
-                options.shift_remove("role_arn");
+                options.retain(|option, _| !["role_arn", "external_id"].contains(&option.as_str()));
             }
         }
-        client_certificate(config, &output, &mut options);
+        client_certificate(config, &output, converter, &mut options);
         if let Some(hint) = rules["hint"].as_str() {
             converter.leave_out(name, hint);
         }
@@ -148,7 +173,7 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
             }
             previous.clone_from(address);
             let mut receiver = json!({"name": name, kind: options});
-            if is_archive && kind == "webhook" {
+            if is_archive && ["cloudevents", "webhook"].contains(&kind) {
                 set(&mut receiver, "mode", "archive".into());
             }
             if is_archive {
@@ -175,18 +200,15 @@ fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
     Some(addresses.iter().map(|address| address.trim_end_matches('/').to_owned()).collect())
 }
 
-fn client_certificate(config: &Section<'_>, output: &Section<'_>, options: &mut Value) {
+fn client_certificate(config: &Section<'_>, output: &Section<'_>, converter: &mut Converter, options: &mut Value) {
     if !is_on(output, "mutualtls") {
         return;
     }
-    let directory = config.get("mutualtlsfilespath").map_or_else(|| CERTIFICATES.to_owned(), |path| path.text());
-    for (setting, option, name) in [
-        ("certfile", "cert_file", "client.crt"),
-        ("keyfile", "key_file", "client.key"),
-        ("cacertfile", "ca_file", "ca.crt"),
-    ] {
-        let file = config.get(&format!("mutualtlsclient.{setting}")).map(|file| file.text());
-        let file = file.unwrap_or_else(|| Path::new(&directory).join(name).display().to_string());
+    for (setting, option, name) in CLIENT_FILES {
+        let file = converter.take(config, setting).map(|file| file.text()).unwrap_or_else(|| {
+            let directory = converter.take(config, "mutualtlsfilespath").map(|path| path.text());
+            Path::new(directory.as_deref().unwrap_or(CERTIFICATES)).join(name).display().to_string()
+        });
         set(options, option, file.into());
     }
 }

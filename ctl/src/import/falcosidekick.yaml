@@ -20,10 +20,6 @@ general:
   tlsserver.notlsport: {"2810": "", else: "- /metrics and /healthz are on the same port as the input"}
   tlsserver.notlspaths: "- all paths of the input use TLS"
   tlsclient.cacertfile: "- set `ca_file` in receivers whose certificates this CA has issued"
-  mutualtlsfilespath: ""
-  mutualtlsclient.certfile: ""
-  mutualtlsclient.keyfile: ""
-  mutualtlsclient.cacertfile: ""
 
 # Settings of several outputs.
 common:
@@ -31,9 +27,9 @@ common:
   mutualtls: ""
   customheaders: map headers
   checkcert: {"true": "", else: "- certificates are always verified; set `ca_file` to the CA or to the certificate of the server"}
-  maxconcurrentrequests: ""
+  maxconcurrentrequests: {"1": "", else: "- the number of concurrent requests is fixed"}
   outputformat: {all: "", else: "- change `title` and `text` of the receiver"}
-  messageformat: "- it is a Go template; write it again as `title` or `text`"
+  messageformat: event title
 
 # Settings of all outputs of a provider.
 providers:
@@ -42,16 +38,16 @@ providers:
     secretaccesskey: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
     accesskeyid: "- write it to the `credentials_file`"
     rolearn: role_arn
-    externalid: "- not supported"
-    checkidentity: ""
-    useirsa: {"true": "- annotate the service account of the aggregators with eks.amazonaws.com/role-arn, and let the role trust it", else: ""}
+    externalid: external_id
+    checkidentity: {"true": "", else: "- credentials are checked by the first request; see `tiercelctl receiver list`"}
+    useirsa: {"true": "- annotate the service account of the aggregators with eks.amazonaws.com/role-arn, and let the role trust it", "false": ""}
   yandex:
     region: region
     secretaccesskey: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
     accesskeyid: "- write it to the `credentials_file`"
   gcp:
     credentials: secret credentials_file (decoded from Base64)
-    workloadidentity: ""
+    workloadidentity: {"false": "", else: "- bind the service account of the aggregators to that of Google"}
 
 outputs:
   # Chat
@@ -111,22 +107,23 @@ outputs:
     user: auth_username
     password: secret auth_password_file
     tls: {"true": "", else: "- connections use STARTTLS; set `tls: none` if the server does not support it"}
-    authmechanism: {plain: "", none: "", else: "- only PLAIN and LOGIN are supported"}
+    authmechanism: {plain: "", none: "", else: "- PLAIN and LOGIN are supported, and XOAUTH2 with `oauth2`"}
     identity: "- the user acts as itself"
-    token: "- only PLAIN and LOGIN are supported"
-    trace: ""
+    token: "- set `oauth2`, which renews tokens"
+    trace: "- the mechanism ANONYMOUS is not supported"
     outputformat: {html: "", else: "- mails contain text and HTML"}
 
   # Alerting
   alertmanager:
     kind: alertmanager
-    hint: the labels are alertname, severity, priority, source, eventsource, hostname, k8s_ns_name, k8s_pod_name and container_name; routes on rule, tags and other fields no longer match
+    options: {annotations.summary: "{{ rule }}"}
+    hint: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
     hostport: each url
     endpoint: {/api/v2/alerts: "", /api/v1/alerts: "", else: path url}
     expiresafter: {"0": "- an alert ends an hour after its last notification; see `resolve_timeout`", else: "resolve_timeout={}s"}
-    extralabels: "- the labels are fixed"
-    extraannotations: "- the annotations are fixed"
-    customseveritymap: "- the severities are fixed; use the label `priority`"
+    extralabels: map labels
+    extraannotations: map annotations
+    customseveritymap: "- set `labels.severity` to a template"
     dropeventdefaultpriority: {critical: "", else: "- alerts about dropped events keep their priority"}
     dropeventthresholds: "- alerts about dropped events keep their priority"
   opsgenie:
@@ -160,14 +157,13 @@ outputs:
   loki:
     kind: loki
     archive: true
-    hint: the labels are rule, priority, source, hostname and k8s_ns_name; queries for k8s_pod_name, tags and custom fields find nothing
     hostport: url
     endpoint: {/loki/api/v1/push: "", else: path url}
     tenant: tenant
     format: format
     user: basic_auth.username
     apikey: secret basic_auth.password_file
-    extralabels: "- the labels are fixed; `format: json` stores all fields"
+    extralabels: labels labels
   grafana:
     kind: grafana
     hostport: url
@@ -193,7 +189,7 @@ outputs:
     hostport: url
     index: index
     apiendpoint: {/api/v1: "", else: "- set `url` with the whole path"}
-    version: ""
+    version: "- the API of 0.7 and later is used"
     autocreateindex: {"false": "", else: "- the index must exist"}
   openobserve:
     kind: openobserve
@@ -222,7 +218,7 @@ outputs:
     protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; set `url` to its port, usually 4318"}
     headers: "- it may contain a secret; add it to `headers` yourself"
     timeout: timeout={}ms
-    synced: ""
+    synced: {"true": "", else: "- each request is awaited"}
     extraenvvars: "- set options of the receiver instead"
   otlp.traces:
     kind: otlp_traces
@@ -231,7 +227,7 @@ outputs:
     protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; set `url` to its port, usually 4318"}
     headers: "- it may contain a secret; add it to `headers` yourself"
     timeout: timeout={}ms
-    synced: ""
+    synced: {"true": "", else: "- each request is awaited"}
     duration: "- spans have no duration"
     extraenvvars: "- set options of the receiver instead"
   otlp.metrics: {endpoint: "- Prometheus and collectors can read /metrics on port 2801"}
@@ -243,7 +239,7 @@ outputs:
   dogstatsd:
     kind: statsd
     archive: true
-    hint: set `tags` to true
+    options: {tags: true}
     forwarder: address
     namespace: {falcosidekick.: "", else: "- set `metric`"}
     tags: "- the tags are fixed"
@@ -255,7 +251,7 @@ outputs:
     organization: organization
     bucket: bucket
     token: secret token_file
-    precision: ""
+    precision: {"ns": "", else: "- times have nanoseconds"}
     database: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
     user: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
     password: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
@@ -277,10 +273,10 @@ outputs:
     createindextemplate: create_index_template
     numberofshards: "- set it in an index template with a higher priority"
     numberofreplicas: "- set it in an index template with a higher priority"
-    batching.enabled: ""
-    batching.batchsize: ""
-    batching.flushinterval: ""
-    enablecompression: ""
+    batching.enabled: &batches "- alerts are sent at once, up to 1000 in a request"
+    batching.batchsize: *batches
+    batching.flushinterval: *batches
+    enablecompression: {"false": "", else: "- requests are not compressed"}
   timescaledb:
     kind: postgresql
     archive: true
@@ -303,7 +299,8 @@ outputs:
   syslog:
     kind: syslog
     archive: true
-    hint: messages have the header of RFC 5424, and the tag tiercel instead of Falco
+    options: {app_name: Falco}
+    hint: messages have the header of RFC 5424 with the host of the alert, and the facility local0 instead of kern
     host: address
     port: port address
     protocol: {tcp: framing=line_break, udp: protocol=udp}
@@ -318,6 +315,7 @@ outputs:
   aws.s3:
     kind: s3
     archive: true
+    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
     endpoint: url
@@ -325,9 +323,20 @@ outputs:
   yandex.s3:
     kind: s3
     archive: true
+    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
     endpoint: url
+  aws.securitylake:
+    kind: security_lake
+    archive: true
+    hint: create a custom source with the event class Detection Finding; falcosidekick writes Security Finding, which OCSF has deprecated
+    bucket: bucket
+    region: region
+    prefix: prefix
+    accountid: account_id={}
+    interval: batch_interval={}m
+    batchsize: batch_size
   aws.sqs:
     kind: sqs
     archive: true
@@ -335,8 +344,9 @@ outputs:
   aws.sns:
     kind: sns
     topicarn: topic_arn
-    rawjson: ""
-    hint: messages are JSON, as with `rawjson`, and have no attributes for filter policies
+    options: {format: text}
+    rawjson: {"true": format=json, "false": ""}
+    hint: "the topic gets notifications, after deduplication and grouping; for programs, set `mode: archive` and remove its route"
   aws.kinesis:
     kind: kinesis
     archive: true
@@ -349,11 +359,14 @@ outputs:
   aws.lambda:
     kind: lambda
     archive: true
-    hint: the function gets an array of alerts instead of one
+    options: {batch_size: 1}
     functionname: function_name
+    invocationtype: {"requestresponse": "", else: "- the result of the function is awaited"}
+    logtype: "- logs of the function are not read"
   gcp.storage:
     kind: gcp_storage
     archive: true
+    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
   gcp.pubsub:
@@ -376,7 +389,7 @@ outputs:
     requiredacks: {all: "", else: "- all replicas must store an alert"}
     balancer: "- the key of a message selects its partition"
     partition: "- the key of a message selects its partition"
-    async: ""
+    async: {"false": "", else: "- all replicas must store an alert"}
     clientid: "- the client ID cannot be set; check the quotas of the brokers"
   nats:
     kind: nats
@@ -396,7 +409,7 @@ outputs:
     topic: topic
     user: username
     password: secret password_file
-    qos: ""
+    qos: {"1": "", else: "- messages are sent with QoS 1"}
     retained: {"false": "", else: "- messages are not retained"}
   kafkarest:
     kind: kafka_rest
@@ -405,8 +418,10 @@ outputs:
     version: {"2": "", else: "- version 2 of the API is used"}
   cloudevents:
     kind: cloudevents
+    archive: true
+    hint: events are structured, not binary
     address: url
-    extensions: "- the attributes are fixed"
+    extensions: "- add them to `body`"
   webhook:
     kind: webhook
     archive: true
@@ -442,12 +457,18 @@ outputs:
   openfaas: {functionname: "- use `webhook` with the URL of the function, such as http://gateway.openfaas:8080/function/NAME.NAMESPACE"}
   fission: {function: "- use `webhook` with the URL of the function, such as http://router.fission:80/fission-function/NAME"}
   kubeless: {function: "- the project is archived; use `webhook` with the URL of another function"}
-  gcp.cloudfunctions: {name: "- use `webhook` with the URL of the function"}
+  gcp.cloudfunctions: {name: "- use `webhook` with the URL of the function, `mode: archive` and `google_id_token`"}
   stan: {hostport: "- NATS Streaming is no longer maintained; use `nats`"}
   azure.eventhub: {name: "- use `kafka`, whose description has the options for Event Hubs"}
-  aws.securitylake: {bucket: "- not supported"}
   gcp.chronicle: {projectid: "- create a webhook feed, and use `google_secops`"}
 
   # Kubernetes
-  policyreport: {enabled: "- not supported; the REST API and the web UI show all alerts"}
+  policyreport:
+    kind: policy_report
+    archive: true
+    enabled: ""
+    maxevents: max_results
+    kubeconfig: "- outside of the cluster, set `url`, `ca_file` and `bearer_token_file`"
+    falconamespace: "- alerts of namespaces that do not exist are in the ClusterPolicyReport"
+    prunebypriority: {"false": "", else: "- the oldest results are removed"}
   webui: {url: "- the aggregator has a web UI, on port 2802"}

@@ -55,14 +55,21 @@ enum ImportSource {
     Alertmanager,
 }
 
+#[derive(Debug)]
+enum Input {
+    Text(String),
+    /// Names and values of environment variables.
+    Variables(Vec<(String, String)>),
+}
+
 /// Prints the converted configuration to standard output, and what is left to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
     let ImportArguments { source, file, secrets_dir, base, output_dir } = arguments;
     let name = file.display().to_string();
     let mut converter = Converter::new(output_dir.as_ref().unwrap_or(secrets_dir));
-    let text = if file.is_dir() { read_variables(file)? } else { read(file)? };
+    let input = if file.is_dir() { Input::Variables(read_variables(file)?) } else { Input::Text(read(file)?) };
     let mut config = base.as_ref().map_or_else(|| Ok(json!({})), |base| parse(&read(base)?))?;
-    merge(&mut config, convert(*source, &text, &mut converter).with_context(|| format!("failed to import {name}"))?);
+    merge(&mut config, convert(*source, input, &mut converter).with_context(|| format!("failed to import {name}"))?);
     if let Some(directory) = output_dir {
         converter.write_secrets()?;
         let path = directory.join("aggregator.yaml");
@@ -93,13 +100,12 @@ fn merge(target: &mut Value, other: Value) {
     }
 }
 
-fn convert(source: ImportSource, text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
-    let unwrapped = wrappers::unwrap(text, converter)?;
-    let text = unwrapped.as_deref().unwrap_or(text);
-    match source {
-        ImportSource::FalcoValues => falco_values::convert(text, converter),
-        ImportSource::Falcosidekick => falcosidekick::convert(text, converter),
-        ImportSource::Alertmanager => alertmanager::convert(text, converter),
+fn convert(source: ImportSource, input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
+    match (source, wrappers::unwrap(input, converter)?) {
+        (ImportSource::Falcosidekick, input) => falcosidekick::convert(input, converter),
+        (ImportSource::FalcoValues, Input::Text(text)) => falco_values::convert(&text, converter),
+        (ImportSource::Alertmanager, Input::Text(text)) => alertmanager::convert(&text, converter),
+        (_, Input::Variables(_)) => bail!("expected a YAML file, found environment variables"),
     }
 }
 
@@ -116,17 +122,17 @@ fn expect_one_of<'a>(file: &Value, paths: impl IntoIterator<Item = &'a str>, pro
 }
 
 /// Reads a directory with a file for each variable, as a mounted Secret.
-fn read_variables(directory: &Path) -> anyhow::Result<String> {
+fn read_variables(directory: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let failed = || format!("failed to read {}", directory.display());
-    let mut text = String::new();
+    let mut variables = Vec::new();
     for entry in std::fs::read_dir(directory).with_context(failed)? {
         let (path, name) = entry.map(|entry| (entry.path(), entry.file_name())).with_context(failed)?;
         // The others belong to the kubelet.
         if let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) {
-            text.push_str(&format!("{name}={}\n", read(&path)?.trim_end()));
+            variables.push((name.to_owned(), read(&path)?));
         }
     }
-    Ok(text)
+    Ok(variables)
 }
 
 /// Reads a file, or standard input if it is `-`.

@@ -1,10 +1,15 @@
 use std::path::Path;
 
 use expect_test::{Expect, expect};
+use serde_json::Value;
 
 use super::ImportSource::{self, Alertmanager, FalcoValues, Falcosidekick};
 use super::converter::Converter;
-use super::{convert, yaml};
+use super::{Input, yaml};
+
+fn convert(source: ImportSource, text: &str, converter: &mut Converter) -> anyhow::Result<serde_json::Value> {
+    super::convert(source, Input::Text(text.to_owned()), converter)
+}
 
 /// Looks like a secret of a service.
 const SECRET: &str = "xoxb0123456789abcdef0123";
@@ -162,7 +167,6 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
               slack.footer: messages have a link to the web UI instead, with `external_url`
               teams: disabled in falcosidekick
               loki.checkcert: certificates are always verified; set `ca_file` to the CA or to the certificate of the server
-              loki: the labels are rule, priority, source, hostname and k8s_ns_name; queries for k8s_pod_name, tags and custom fields find nothing
               webhook.customheaders.X-Api-Key: it may be a secret; add it to `headers` yourself
               slack.color: no equivalent
         "#]],
@@ -192,7 +196,8 @@ HOME=/root
                 cluster: prod
                 region: eu
               templated_fields:
-                team: "{{ output_fields[\"team\"] or \"none\" }}"
+                team: "{{ (output_fields[\"team\"] or \"none\") }}"
+                page: "{% if output_fields[\"a\"] %}b{% endif %}"
             listen:
               http_input: 0.0.0.0:2805
             route:
@@ -221,7 +226,6 @@ HOME=/root
             Not imported:
               HOME: unknown variable
               customfields.owner: it is an environment variable; add its value to `http_input.custom_fields`
-              templatedfields.page: it is a Go template; write it again in the syntax of Jinja and add it to `http_input.templated_fields`
               elasticsearch: disabled in falcosidekick
         "#]],
     );
@@ -257,12 +261,16 @@ falcosidekick:
             receivers:
               - name: alertmanager
                 alertmanager:
+                  annotations:
+                    summary: "{{ rule }}"
                   url: http://am-1:9093/alerts
                   cert_file: /certs/client.crt
                   key_file: /certs/client.key
                   ca_file: /certs/ca.crt
               - name: alertmanager-2
                 alertmanager:
+                  annotations:
+                    summary: "{{ rule }}"
                   url: http://am-2:9093/alerts
                   cert_file: /certs/client.crt
                   key_file: /certs/client.key
@@ -274,7 +282,8 @@ falcosidekick:
             ---
             Not imported:
               replicaCount, falcosidekick.enabled, falcosidekick.webui: belongs to the Helm chart
-              alertmanager: the labels are alertname, severity, priority, source, eventsource, hostname, k8s_ns_name, k8s_pod_name and container_name; routes on rule, tags and other fields no longer match
+              tlsserver: disabled in falcosidekick
+              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
         "#]],
     );
 }
@@ -358,7 +367,8 @@ time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', e
                 resolve_timeout: 10m
             receivers:
               - name: default
-                webhook:
+                alertmanager_webhook:
+                  send_resolved: false
                   url: http://hook:80/
                   proxy_url: http://proxy:3128
               - name: team-slack-1
@@ -390,14 +400,14 @@ time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', e
               /secrets/team-pagerduty-service-key: value of receivers[team].pagerduty_configs[0].service_key (it must belong to an integration with Events API v2)
               /secrets/team-pagerduty-http-config-bearer-token: value of receivers[team].pagerduty_configs[0].http_config.bearer_token
             Not imported:
-              receivers[default].webhook_configs[0]: the body is an alert in the format of Falco, not of Alertmanager; `body` can change it
-              receivers[team].slack_configs[1].title: messages are made from the alert; change `title` and `text` of the receiver
+              receivers[default].webhook_configs[0]: of the output fields, only k8s_ns_name, k8s_pod_name and container_name are labels; add others to `labels`
+              receivers[team].slack_configs[1].title: the template has `.x`; write it again in the syntax of Jinja, in `title`
               receivers[null], receivers[chat]: nothing to send to: it discards notifications
               receivers[chat].wechat_configs[0]: not supported; use `webhook` with `body`
               route.repeat_interval: the longest interval is 1d
               route.routes[1] (severity): no alert of Falco matches it, so it has become `priority < emergency`
               global.victorops_api_url: no receiver uses it
-              templates: they are Go templates; write them again as `title`, `text` or `body` of receivers
+              templates: files are not read; write their templates again as `title`, `text` or `body` of receivers
         "##]],
     );
 }
@@ -535,4 +545,105 @@ receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .Comm
               route.routes[2] (tags): the matcher is now tested with each tag, not with their list
         "#]],
     );
+}
+
+/// Returns the name of each leaf as in notes, with its JSON pointer.
+fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
+    let below =
+        |name: String, key: &str, value| leaves(value, name.trim_start_matches('.'), &format!("{pointer}/{key}"));
+    match value {
+        Value::Object(entries) => {
+            entries.iter().flat_map(|(key, it)| below(format!("{name}.{key}"), key, it)).collect()
+        }
+        Value::Array(items) => {
+            let label = |index: usize| items[index]["name"].as_str().map_or(index.to_string(), str::to_owned);
+            (0..items.len())
+                .flat_map(|it| below(format!("{name}[{}]", label(it)), &it.to_string(), &items[it]))
+                .collect()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            vec![(name.to_owned(), pointer.to_owned())]
+        }
+    }
+}
+
+#[test]
+fn each_leaf_changes_the_result_or_is_named() {
+    let tables = [include_str!("falcosidekick.yaml"), include_str!("alertmanager.yaml")];
+    // A hint is about a whole output, and names no setting.
+    let hints: Vec<_> =
+        tables.iter().flat_map(|table| table.lines()).filter_map(|it| it.split_once("hint: ")).collect();
+    let mut silent = Vec::new();
+    for (source, text) in [
+        (Falcosidekick, include_str!("../../../tests/operations/import/falcosidekick.yaml")),
+        (Alertmanager, include_str!("../../../tests/operations/import/alertmanager.yml")),
+    ] {
+        let import = |file: &Value| {
+            let mut converter = Converter::new(Path::new("/secrets"));
+            let config = convert(source, &file.to_string(), &mut converter).unwrap();
+            ((config, converter.secret_contents()), converter.report().to_lowercase())
+        };
+        let file = super::parse(text).unwrap();
+        let all = leaves(&file, "", "");
+        assert!(all.len() > 150, "found only {} leaves", all.len());
+        for (name, pointer) in all {
+            let mut changed = file.clone();
+            if matches!(source, Falcosidekick) {
+                // The other outputs only cost time. This one uses the client certificate.
+                let is_needed = |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
+                changed.as_object_mut().unwrap().retain(|key, _| is_needed(key));
+            }
+            let (unchanged, _) = import(&changed);
+            let leaf = changed.pointer_mut(&pointer).unwrap();
+            *leaf = match &*leaf {
+                Value::Bool(value) => (!value).into(),
+                Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
+                other => other.as_str().unwrap().replacen(char::is_alphanumeric, "z", 1).into(),
+            };
+            if *leaf == "" {
+                *leaf = "z".into();
+            }
+            let (result, report) = import(&changed);
+            let notes = report
+                .lines()
+                .filter(|it| !hints.iter().any(|(_, hint)| it.ends_with(&hint.trim_matches('"').to_lowercase())));
+            let mut named =
+                notes.filter_map(|note| note.trim().split_once(": ")).flat_map(|(names, _)| names.split(", "));
+            let name = name.to_lowercase();
+            let is_named = named
+                .any(|named| name.strip_prefix(named).is_some_and(|it| it.is_empty() || it.starts_with(['.', '['])));
+            if result == unchanged && !is_named {
+                silent.push(name);
+            }
+        }
+    }
+    assert_eq!(silent, [""; 0]);
+}
+
+#[test]
+fn consumers_get_the_labels_and_formats_of_falcosidekick() {
+    check(
+        Falcosidekick,
+        "
+customfields: {cluster: prod0123456789abcdef0123}
+loki: {hostport: 'http://loki:3100', extralabels: 'proc.name,proc.aname[2]'}
+alertmanager: {hostport: 'http://am:9093', extralabels: 'cluster:other'}
+slack: {webhookurl: 'http://slack', messageformat: 'Alert: *{{ .Rule }}*'}
+mattermost: {webhookurl: 'http://mattermost', messageformat: '{{ printf \"%s\" .Rule }}'}
+kafka: {hostport: 'a1b2c3d4e5f6a1b2c3d4e5f6-1.elb.amazonaws.com:9092'}
+aws:
+  lambda: {functionname: respond}
+  sns: {topicarn: 'arn:aws:sns:eu-west-1:111122223333:alerts'}
+  s3: {bucket: alerts20260101123456789000000001}
+",
+        expect![[""]],
+    );
+}
+
+#[test]
+fn variable_can_have_several_lines() {
+    let secret = r#"{kind: Secret, stringData: {GCP_STORAGE_BUCKET: b, GCP_CREDENTIALS: "{\n  \"a\": 1\n}\n"}}"#;
+    let mut converter = Converter::new(Path::new("/secrets"));
+    convert(Falcosidekick, secret, &mut converter).unwrap();
+    assert_eq!(converter.secret_contents(), ["{\n  \"a\": 1\n}"]);
 }

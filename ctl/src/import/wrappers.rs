@@ -3,30 +3,30 @@
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use super::converter::{Converter, Section};
-use super::parse;
+use super::{Input, parse};
 
-/// Returns the YAML or the variables within a file; `None` if it is no such file.
-pub(super) fn unwrap(text: &str, converter: &mut Converter) -> anyhow::Result<Option<String>> {
-    let Ok(file) = parse(text) else { return Ok(None) };
+/// Returns the YAML or the variables within a file, or the input itself if it is no such file.
+pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<Input> {
+    let Input::Text(text) = &input else { return Ok(input) };
+    let Ok(file) = parse(text) else { return Ok(input) };
     let root = Section::root(&file);
-    Ok(Some(match file["kind"].as_str() {
+    Ok(match file["kind"].as_str() {
         Some("Secret" | "ConfigMap") => data(&root)?,
         Some("HelmRelease") => {
             if let Some(others) = root.get("spec.valuesFrom") {
                 converter.leave_out(&others.path, "import these objects too");
             }
-            root.get("spec.values").context("the HelmRelease has no `spec.values`")?.value.to_string()
+            Input::Text(root.get("spec.values").context("the HelmRelease has no `spec.values`")?.value.to_string())
         }
         _ if file["services"].is_object() => service(&root, converter)?,
-        _ => return Ok(None),
-    }))
+        _ => input,
+    })
 }
 
 /// Returns the one YAML file in an object, or else its keys as variables.
-fn data(object: &Section<'_>) -> anyhow::Result<String> {
+fn data(object: &Section<'_>) -> anyhow::Result<Input> {
     let mut entries = object.get("data").map(|data| data.entries()).unwrap_or_default();
     for (key, value) in entries.iter_mut().filter(|_| object.value["kind"] == "Secret") {
         let decoded = STANDARD.decode(&value).ok().and_then(|bytes| String::from_utf8(bytes).ok());
@@ -35,14 +35,14 @@ fn data(object: &Section<'_>) -> anyhow::Result<String> {
     entries.extend(object.get("stringData").iter().flat_map(Section::entries));
     let files: Vec<_> = entries.iter().filter(|(key, _)| key.ends_with(".yaml") || key.ends_with(".yml")).collect();
     match files[..] {
-        [] => Ok(variables(&entries)),
-        [(_, text)] => Ok(text.clone()),
+        [] => Ok(Input::Variables(entries)),
+        [(_, text)] => Ok(Input::Text(text.clone())),
         _ => bail!("the object contains {} YAML files; save the right one, and import it", files.len()),
     }
 }
 
 /// Returns the variables of falcosidekick in a Compose file.
-fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<String> {
+fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
     let is_falcosidekick = |service: &Section<'_>| {
         let name = service.value["image"].as_str().and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
         name == Some("falcosidekick")
@@ -56,16 +56,14 @@ fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Stri
     }
     let environment =
         service.get("environment").context("the service has no `environment`; import its configuration file")?;
-    let text = match environment.value {
-        Value::Array(_) => environment.list().join("\n"),
-        Value::Object(_) | Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => {
-            variables(&environment.entries())
-        }
-    };
-    anyhow::ensure!(!text.contains("${"), "the file refers to variables; import the output of `docker compose config`");
-    Ok(text)
-}
-
-fn variables(entries: &[(String, String)]) -> String {
-    entries.iter().map(|(name, value)| format!("{name}={}\n", value.trim_end())).collect()
+    let mut variables = environment.entries();
+    if environment.value.is_array() {
+        // The value of a name without `=` is in the environment of Compose.
+        let pair = |item: &String| item.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let pairs = environment.list().into_iter().map(|item| pair(&item).unwrap_or((item, "${}".to_owned())));
+        variables = pairs.collect();
+    }
+    let is_complete = variables.iter().all(|(_, value)| !value.contains("${"));
+    anyhow::ensure!(is_complete, "the file refers to variables; import the output of `docker compose config`");
+    Ok(Input::Variables(variables))
 }

@@ -56,6 +56,11 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
+    /// Whether an aggregator cannot serve because of it. No other component takes it out of service, least of all a receiver.
+    pub fn is_fatal(&self) -> bool {
+        self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
+    }
+
     /// Returns the name of the receiver, if it is one. Receivers belong to the cluster, all others to one node.
     pub fn receiver(&self) -> Option<&str> {
         self.name.strip_prefix(RECEIVER_PREFIX)

@@ -27,6 +27,8 @@ ERRORS = {
 # Values, and a text in the manifests or in the notes.
 OUTPUTS = {
     "{falco: {grpc: null}, falcosidekick: null}": "kind: DaemonSet",
+    "falcosidekick: {enabled: true, config: {policyreport: {enabled: true}}}": "apiGroups: [wgpolicyk8s.io]",
+    "aggregator: {config: {receivers: [{name: a, policy_report: {}}]}}": "apiGroups: [wgpolicyk8s.io]",
     "rbac: {create: false}": "the chart creates its own roles",
     "falcosidekick: {enabled: false, config: {slack: {webhookurl: x}}}": "`falcosidekick.enabled` is false",
     "falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{secretName: b}]}}}": "{hosts: [a], secretName: b}",

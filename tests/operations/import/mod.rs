@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
+mod amtool;
+
 use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -43,6 +45,8 @@ fn check(source: &str, text: &str) {
         }
     }
     let own = format!("node: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n");
+    // The test does not run in a pod.
+    let config = config.replace("policy_report:\n", "policy_report:\n      url: https://kubernetes\n");
     let file = scratch.write("aggregator.yaml", &(own + &config)).unwrap();
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
     texts(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());

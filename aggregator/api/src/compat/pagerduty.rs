@@ -4,18 +4,18 @@
 use actix_web::{HttpRequest, web};
 use ring::hmac;
 use serde_json::Value;
-use tiercel_notify::Notifier as _;
+use tiercel_notify::{GROUP_KEY_PREFIX, Notifier as _};
 use tiercel_rest as rest;
 use tiercel_state::{Author, AuthorKind, Classification, NewStatus, UserAction, UserActionError};
 
-use crate::resources::findings::{idle_timeout_ms, parse_fingerprint};
+use crate::resources::findings::{idle_timeout_ms, parse_fingerprint, unresolved};
 use crate::server::body::bounded_text;
 use crate::{Api, ApiError};
 
 /// Signatures of the body such as `v1=0a1b...`, one for each secret in use, separated by commas.
 const SIGNATURE: &str = "x-pagerduty-signature";
 
-/// Acknowledges or resolves the finding of an incident. All other events are ignored.
+/// Acknowledges or resolves the findings of an incident. All other events are ignored.
 pub(crate) async fn report(
     api: web::Data<Api>,
     receiver: web::Path<String>,
@@ -43,19 +43,28 @@ pub(crate) async fn report(
         "incident.resolved" => NewStatus::Resolved { classification: Classification::TruePositive, note: "".into() },
         _ => return Ok(web::Json(rest::Empty {})),
     };
-    // The other agents are services, such as ourselves. Incidents of groups have no finding.
-    let fingerprint = parse_fingerprint(text("/event/data/incident_key"));
-    let Some(fingerprint) = fingerprint.ok().filter(|_| text("/event/agent/type") == "user_reference") else {
+    let fingerprints = findings_of(&api, &receiver, text("/event/data/incident_key"));
+    // The other agents are services, such as ourselves.
+    if fingerprints.is_empty() || text("/event/agent/type") != "user_reference" {
         return Ok(web::Json(rest::Empty {}));
-    };
+    }
     let author = Author::new(AuthorKind::PagerDuty, bounded_text("agent", text("/event/agent/summary").to_owned())?);
-    let action = UserAction::SetStatus { fingerprints: vec![fingerprint], status };
+    let action = UserAction::SetStatus { fingerprints, status };
     match api.view.apply_user_action(author, action).await? {
         // The finding was removed meanwhile.
         Err(UserActionError::Unknown) => {}
         result => result?,
     }
     Ok(web::Json(rest::Empty {}))
+}
+
+fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
+    let Some(Ok(key)) = incident_key.strip_prefix(GROUP_KEY_PREFIX).map(parse_fingerprint) else {
+        return parse_fingerprint(incident_key).into_iter().collect();
+    };
+    let mut fingerprints = Vec::new();
+    api.view.read(&mut |state| fingerprints = state.findings_in_message(receiver, key));
+    unresolved(api, fingerprints)
 }
 
 fn is_signed(key: &hmac::Key, signatures: &str, body: &[u8]) -> bool {

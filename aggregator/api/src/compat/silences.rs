@@ -183,6 +183,7 @@ pub(crate) async fn preview(
             }
         }
     });
+    findings::count_within(&api, principal.filter()?, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
     let mut top_resources: Vec<_> =
         resources.into_iter().map(|(resource, alerts)| rest::TopResource { resource, alerts }).collect();

@@ -49,6 +49,29 @@ async fn try_silence(api: &web::Data<Api>, author: &Author, silence: &Silence) -
     Ok(api.view.apply_user_action(author.clone(), action).await??)
 }
 
+/// Replaces the numbers, times and hosts of findings by those of the alerts in a scope, if there is one. Returns whether all
+/// alerts were counted.
+pub(crate) async fn count_within(api: &Api, scope: Filter, findings: &mut Vec<Entry>) -> Result<bool, ApiError> {
+    if scope.conditions.is_empty() {
+        return Ok(true);
+    }
+    let wanted = findings.iter().map(|(fingerprint, ..)| *fingerprint).collect();
+    let now = api.view.now();
+    let query = Query { filter: scope, ..Query::default() };
+    let (mut counts, complete) = search::run(api, query, move |it, query| it.findings(query, &wanted, now)).await?;
+    findings.retain_mut(|(fingerprint, finding, _)| {
+        counts.remove(fingerprint).map(|counts| *finding = Arc::new(finding.with_counts(counts))).is_some()
+    });
+    Ok(complete)
+}
+
+/// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
+pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<u128>) -> Vec<u128> {
+    let is_resolved = |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
+    api.view.read(&mut |state| fingerprints.retain(|it| !state.tracked_finding(*it).is_some_and(is_resolved)));
+    fingerprints
+}
+
 /// Returns a finding without its latest alert.
 pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) -> rest::Finding {
     let texts = |texts: &[tiercel_alert::Text]| texts.iter().map(ToString::to_string).collect();

@@ -24,9 +24,6 @@ const DISK_FREE_LOW_PERCENT: u64 = 15;
 /// balancers would remove all nodes before the certificates expire.
 const CERTIFICATE_LOW_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Without these components the node cannot serve. No other takes it out of service, least of all a receiver.
-const ESSENTIAL: [&str; 2] = ["batcher", "dispatcher"];
-
 /// Paths that a quarantined node serves.
 const OF_HEALTH: [&str; 2] = ["/api/v1/status", "/api/v1/cluster/doctor"];
 
@@ -191,7 +188,7 @@ fn certificate(health: &Health) -> Check {
 fn component(component: &Component) -> Check {
     let state = match component.state {
         tiercel_health::State::Ok => State::Ok,
-        tiercel_health::State::Failed if ESSENTIAL.contains(&&*component.name) => State::Fail,
+        tiercel_health::State::Failed if component.is_fatal() => State::Fail,
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
     // `/readyz` needs no login, and the response of a receiver can quote alerts.

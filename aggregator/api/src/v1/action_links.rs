@@ -88,10 +88,13 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
 
 async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
     let note: Text = bounded_text("note", note)?.into();
+    let status = NewStatus::Acknowledged { note: note.clone(), idle_timeout_ms: idle_timeout_ms(None)? };
     let action = match link.action.clone() {
         LinkAction::Acknowledge { fingerprint, .. } => {
-            let status = NewStatus::Acknowledged { note, idle_timeout_ms: idle_timeout_ms(None)? };
             UserAction::SetStatus { fingerprints: vec![fingerprint], status }
+        }
+        LinkAction::AcknowledgeGroup { fingerprints } => {
+            UserAction::SetStatus { fingerprints: findings::unresolved(api, fingerprints), status }
         }
         LinkAction::Silence { rule, hostname } => {
             let matchers = [("rule", rule), ("hostname", hostname)].into_iter().filter(|(_, value)| !value.is_empty());
@@ -127,6 +130,14 @@ fn describe(action: &LinkAction) -> (&'static str, String) {
             format!(
                 "Acknowledge \"{rule}\" on {resource}: you take responsibility, and nobody else is notified until the \
                  finding has been inactive for an hour."
+            ),
+        ),
+        LinkAction::AcknowledgeGroup { fingerprints } => (
+            "Acknowledge",
+            format!(
+                "Acknowledge the {} findings of this message: you take responsibility, and nobody else is notified until \
+                 they have been inactive for an hour.",
+                fingerprints.len()
             ),
         ),
         LinkAction::Silence { rule, hostname } => {

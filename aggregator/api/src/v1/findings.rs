@@ -16,7 +16,7 @@ use tiercel_state::{Classification, FindingStatus, NewStatus, UnixMillis, UserAc
 use crate::auth::Sender;
 use crate::resources::alerts::{alert_json, tree_id};
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{Entry, Order, describe, idle_timeout_ms, parse_fingerprint, sort_by};
+use crate::resources::findings::{Entry, Order, count_within, describe, idle_timeout_ms, parse_fingerprint, sort_by};
 use crate::resources::position::Position;
 use crate::resources::search::{self, STOPPING};
 use crate::server::body::bounded_text;
@@ -64,12 +64,16 @@ pub(crate) async fn list(
         (None, true)
     };
     let visible = principal.filter()?;
+    let head = Position::current(&api);
+    let reader = api.clone();
+    let limit = query.limit;
+    let findings = web::block(move || select(&reader, &query, status, matching.as_ref(), now));
+    let mut findings = findings.await.map_err(|_| STOPPING)?;
+    let complete = count_within(&api, visible.clone(), &mut findings).await? && complete;
     let page = web::block(move || {
-        let head = Position::current(&api);
-        let mut findings = select(&api, &query, status, matching.as_ref(), now);
         sort_by(&mut findings, order);
         let total = findings.len();
-        let end = total.min(skipped.saturating_add(query.limit));
+        let end = total.min(skipped.saturating_add(limit));
         let page = &findings[skipped.min(end)..end];
         let ids: Vec<AlertId> = page.iter().map(|(_, finding, _)| finding.latest).collect();
         let mut latest = Vec::new();

@@ -22,6 +22,9 @@ const TEST_RULE: &str = "Tiercel internal: test notification";
 /// Limit for the alerts that one request sends again.
 const RESENT_MAX: usize = 1_000;
 
+/// After this time, no further alert of a request is sent. Clients and proxies wait for about a minute.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Tests at the same time. People read their results, and receivers often have limits.
 static TESTS: Semaphore = Semaphore::const_new(1);
 
@@ -131,7 +134,12 @@ pub(crate) async fn resend(
     }
     let change = Change::new("resend alerts", &name, "", format_args!("{} alerts from {}", ids.len(), ids[0]));
     audit::record(&api, &principal.author, change).await;
+    let started = Instant::now();
     for (id, alert) in ids.iter().zip(found) {
+        if started.elapsed() > RESEND_TIMEOUT {
+            let hint = "the alerts before it were sent; send the others again".to_owned();
+            return Err(ApiError::Rejected { message: format!("`{name}` is too slow; stopped at alert {id}"), hint });
+        }
         let reason = match store_out_of_order(&**archive, &alert).await {
             Ok(rejected) => rejected.map(|rejected| rejected.reason),
             Err(error) => Some(error.to_string()),

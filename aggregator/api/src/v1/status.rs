@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde_json::json;
 use tiercel_alert::Text;
-use tiercel_rest::{Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert, Status};
+use tiercel_rest::{
+    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert, Status,
+};
 use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::auth::Sender;
@@ -22,12 +24,18 @@ pub(crate) async fn status(api: web::Data<Api>, principal: Sender) -> Result<web
     let node = Node { id: status.node, name: api.node_name.to_string(), version: env!("CARGO_PKG_VERSION").to_owned() };
     let role = status.role.name().to_owned();
     let ready = not_ready.is_none();
-    if !principal.access.scope.is_empty() {
-        // The rest is about the whole cluster.
-        return Ok(web::Json(Status { node, role, leader: status.leader, ready, ..Status::default() }));
-    }
     let health = api.view.health();
     let components = health.components_of_cluster(status.node).into_iter().map(|(node, it)| describe(node, it));
+    if !principal.access.scope.is_empty() {
+        // Names of receivers, reasons and the rest are about the whole cluster.
+        let hide = |it: Component| Component {
+            name: it.name.split('/').next().unwrap_or_default().to_owned(),
+            reason: "ask an administrator".to_owned(),
+            ..it
+        };
+        let components = components.filter(|it| it.state != "ok").map(hide).collect();
+        return Ok(web::Json(Status { node, role, leader: status.leader, ready, components, ..Status::default() }));
+    }
     let history = api.history.stats();
     let members = status.members.into_iter().map(|member| Member {
         id: member.node,

@@ -1,12 +1,12 @@
 //! Counts alerts over time and by value.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
 use tiercel_detection::field::Value;
 use tiercel_rest as rest;
-use tiercel_state::{UnixMillis, rfc3339};
+use tiercel_state::{AlertCounts, UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
 use crate::columns::{Column, FINGERPRINT, Part, column_of};
@@ -64,10 +64,37 @@ pub(super) fn fingerprints(
     let stopped = backend.count(query, &[FINGERPRINT], None, &mut |part, rows| {
         let column = part.column(FINGERPRINT);
         let numbers: HashSet<u32> = rows.iter().map(|row| column.numbers[*row as usize]).collect();
-        found.extend(numbers.into_iter().filter_map(|number| match &column.values[number as usize] {
-            Some(Value::Text(text)) => u128::from_str_radix(text, 16).ok(),
-            Some(_) | None => None,
-        }));
+        found.extend(numbers.into_iter().filter_map(|number| fingerprint(&column.values[number as usize])));
+    })?;
+    Ok((found, stopped.is_none()))
+}
+
+fn fingerprint(value: &Option<Value<'_>>) -> Option<u128> {
+    let Some(Value::Text(text)) = value else { return None };
+    u128::from_str_radix(text, 16).ok()
+}
+
+pub(super) fn findings(
+    backend: &(impl Backend + ?Sized),
+    query: &Query,
+    wanted: &HashSet<u128>,
+    now: UnixMillis,
+) -> Result<(HashMap<u128, AlertCounts>, bool), HistoryError> {
+    let mut found = HashMap::new();
+    let resolution = Some(Resolution { from: (now.0 - now.0 % HOUR_MS).saturating_sub(DAY_MS), step_ms: SECOND_MS });
+    let stopped = backend.count(query, &[FINGERPRINT, "hostname", "priority"], resolution, &mut |part, rows| {
+        let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
+        let keys: Vec<_> =
+            fingerprints.values.iter().map(|it| fingerprint(it).filter(|it| wanted.contains(it))).collect();
+        let hostnames: Vec<_> = hosts.values.iter().map(|value| texts("hostname", value).concat()).collect();
+        let priorities = priorities(&part.column("priority"));
+        for (row, alerts) in rows.into_iter().map(|row| (row as usize, part.alerts(row))) {
+            let Some(key) = keys[fingerprints.numbers[row] as usize] else { continue };
+            let at = UnixMillis(part.keys[row].0);
+            let priority = Priority::from_number(priorities[row]).unwrap_or(Priority::Debug);
+            let counts = found.entry(key).or_insert_with(|| AlertCounts::new(at, priority));
+            counts.add(alerts, at, priority, &hostnames[hosts.numbers[row] as usize]);
+        }
     })?;
     Ok((found, stopped.is_none()))
 }

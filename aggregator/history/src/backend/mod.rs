@@ -2,12 +2,12 @@
 
 pub(crate) mod counts;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::UnixMillis;
+use tiercel_state::{AlertCounts, UnixMillis};
 use tokio::sync::Semaphore;
 
 use super::columns::Part;
@@ -52,6 +52,17 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns the fingerprints of matching alerts, and whether all were read.
     fn fingerprints(&self, query: &Query) -> Result<(HashSet<u128>, bool), HistoryError> {
         counts::fingerprints(self, query)
+    }
+
+    /// Counts the matching alerts of some findings, and returns whether all were read. Times may be rounded down: to seconds
+    /// within the last day, and to hours before.
+    fn findings(
+        &self,
+        query: &Query,
+        wanted: &HashSet<u128>,
+        now: UnixMillis,
+    ) -> Result<(HashMap<u128, AlertCounts>, bool), HistoryError> {
+        counts::findings(self, query, wanted, now)
     }
 
     /// Counts alerts in at most `steps_max` steps up to `until`, and compares with the previous days if `with_baseline` is

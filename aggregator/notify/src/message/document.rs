@@ -18,6 +18,9 @@ const SOURCE: &str = "tiercel";
 
 const SUMMARY_TAG: &str = "tiercel_rate_limit_summary";
 
+/// Starts the key of a message about a group.
+pub const GROUP_KEY_PREFIX: &str = "group ";
+
 const GROUP_TAG: &str = "tiercel_group";
 
 /// The object `tiercel`.
@@ -92,12 +95,12 @@ struct Example {
 }
 
 /// Identifies the finding, group or rule of a notification for its receiver.
-pub(super) fn key(notification: &Notification) -> String {
+pub(crate) fn key(notification: &Notification) -> String {
     match &notification.content {
         Content::Finding(finding) => finding.fingerprint.to_string(),
         // Nothing resolves a summary, so its incident would swallow those of all later storms.
         Content::RateLimitSummary(summary) => format!("rate limit {} {}", &rfc3339(summary.since)[..13], summary.rule),
-        Content::Group(group) => format!("group {}", Fingerprint(group.key)),
+        Content::Group(group) => format!("{GROUP_KEY_PREFIX}{}", Fingerprint(group.key)),
     }
 }
 
@@ -209,10 +212,12 @@ fn group_alert(group: &FindingGroup) -> Alert {
         rules.into_iter().map(|(rule, (_, findings, on))| format!("{rule}: {findings} on {}", names(on))).collect();
     let omitted = if group.omitted == 0 { String::new() } else { format!(", and {} more", group.omitted) };
     // What happened is the same on all resources of a spread. The first is the most severe.
-    let message = match &group.spreads[..] {
-        [FindingSpread { example: Some(finding), .. }] => format!(": {}", finding.alert.message()),
-        [FindingSpread { example: Some(finding), .. }, ..] => format!(", for example: {}", finding.alert.message()),
-        _ => String::new(),
+    let examples = group.spreads.iter().filter_map(|spread| Some(spread.example.as_ref()?.alert.message()));
+    let examples = examples.take(EXAMPLES_MAX).collect::<Vec<_>>();
+    let message = match examples.len() {
+        0 => String::new(),
+        shown if shown == group.spreads.len() => format!(": {}", examples.join("\n")),
+        _ => format!(", for example: {}", examples.join("\n")),
     };
     let resources = group.resources();
     let mut hosts = group.spreads.iter().filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
@@ -240,6 +245,9 @@ fn group_alert(group: &FindingGroup) -> Alert {
         processes: Vec::new(),
     }
 }
+
+/// Outputs that the text of a group quotes.
+const EXAMPLES_MAX: usize = 5;
 
 /// Resources that a text names. The document contains all.
 const RESOURCES_NAMED_MAX: usize = 30;

@@ -1,6 +1,6 @@
 //! Filters and functions of templates, besides those of Jinja.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use minijinja::value::Serde;
 use minijinja::{Environment, Error, ErrorKind, Value};
@@ -27,10 +27,39 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     environment.add_filter("color_number", |color: String| u32::from_str_radix(color.trim_start_matches('#'), 16).ok());
     environment.add_filter("unix", |time: String, unit: String| unix(&time, &unit));
     environment.add_filter("after", |time: String, duration: String| after(&time, &duration));
-    environment.add_function("now", || {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        rfc3339(UnixMillis(0).plus(since_epoch))
-    });
+    environment.add_filter("severity", |priority: String| severity(&priority));
+    environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| Value::from(Serde(common(all))));
+    environment.add_filter("label", |Serde(alerts): Serde<serde_json::Value>, name: String| label(&alerts, &name));
+    environment.add_function("now", || rfc3339(SystemTime::now().into()));
+}
+
+/// `priority | severity`: the label that falcosidekick sends to Alertmanager.
+fn severity(priority: &str) -> &'static str {
+    match priority {
+        "Error" | "Warning" => "warning",
+        "Notice" | "Informational" | "Debug" => "information",
+        _ => "critical",
+    }
+}
+
+/// The entries that all mappings have.
+fn common(all: Vec<Fields>) -> Fields {
+    let both = |left: Fields, right: Fields| left.into_iter().filter(|(key, it)| right.get(key) == Some(it)).collect();
+    all.into_iter().reduce(both).unwrap_or_default()
+}
+
+/// `alert | label("k8s.ns.name")`: a key or output field of an alert as a text, or its severity. For a list of alerts, it is
+/// empty unless all have the same.
+fn label(alerts: &serde_json::Value, name: &str) -> String {
+    if let Some(alerts) = alerts.as_array() {
+        let labels = alerts.iter().map(|alert| label(alert, name));
+        return labels.reduce(|left, right| if left == right { left } else { String::new() }).unwrap_or_default();
+    }
+    if name == "severity" {
+        return severity(&label(alerts, "priority")).to_owned();
+    }
+    let value = alerts.get(name).unwrap_or(&alerts["output_fields"][name]);
+    FieldValue::from_json(value, LIST_DEPTH_MAX).texts().join(",")
 }
 
 /// `shorten(100)`: limits a text to a number of characters. A shortened text ends with `…`.

@@ -57,6 +57,8 @@ pub enum LinkAction {
         /// The host; empty for all.
         hostname: Text,
     },
+    /// The findings of a message about a group. A message with more than about 15 has no room for this link.
+    AcknowledgeGroup { fingerprints: Vec<u128> },
 }
 
 /// Why a signed link is rejected.
@@ -141,15 +143,19 @@ fn is_web_url(value: &FieldValue) -> bool {
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
     let is_open = matches!(notification.event, NotificationEvent::Alert | NotificationEvent::Open);
-    if let Content::Finding(finding) = &notification.content
-        && is_open
-    {
-        let acknowledge = LinkAction::Acknowledge {
-            fingerprint: finding.fingerprint.0,
-            rule: alert.rule.clone(),
-            resource: finding.resource.clone(),
-        };
-        actions.push(("Acknowledge", acknowledge));
+    match &notification.content {
+        Content::Finding(finding) if is_open => {
+            let acknowledge = LinkAction::Acknowledge {
+                fingerprint: finding.fingerprint.0,
+                rule: alert.rule.clone(),
+                resource: finding.resource.clone(),
+            };
+            actions.push(("Acknowledge", acknowledge));
+        }
+        Content::Group(group) if is_open && group.omitted == 0 => {
+            actions.push(("Acknowledge", LinkAction::AcknowledgeGroup { fingerprints: group.fingerprints.clone() }));
+        }
+        Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => {}
     }
     let has_one_rule = match &notification.content {
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),

@@ -8,6 +8,7 @@ mod template;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
+use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
 
@@ -16,7 +17,7 @@ use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::escape_html;
 pub use template::AlertTemplate;
-pub(crate) use template::{MessageTemplates, Template, output_fields, warn_fallback};
+pub(crate) use template::{Globals, MessageTemplates, Template, output_fields, warn_fallback};
 
 /// Values above this length get a row of their own.
 const SHORT_CHARS_MAX: usize = 40;
@@ -47,6 +48,11 @@ pub(crate) struct Message {
     reference: serde_json::Value,
     /// The same, if this message is a reply to it.
     thread: serde_json::Value,
+    external_url: Option<String>,
+    /// The document as one value.
+    alert: serde_json::Value,
+    /// The documents of the findings that a group shows; otherwise only `alert`.
+    alerts: Vec<serde_json::Value>,
     #[serde(flatten)]
     document: serde_json::Value,
 }
@@ -65,7 +71,7 @@ impl Message {
     /// Renders a notification without templates.
     pub(crate) fn new(notification: &Notification, external_url: Option<&str>) -> Self {
         let alert = document::as_alert(notification);
-        let document = serde_json::from_str(&document::render(notification)).expect("the document is JSON");
+        let document = parse(&document::render(notification));
         Self {
             title: title(notification, &alert, &document),
             text: alert.output.to_string(),
@@ -78,6 +84,9 @@ impl Message {
             status: status(&notification.event),
             reference: values(notification.reference.as_ref()),
             thread: values(notification.thread.as_ref()),
+            external_url: external_url.map(str::to_owned),
+            alert: document.clone(),
+            alerts: alerts(&document),
             document,
         }
     }
@@ -89,6 +98,20 @@ impl Message {
             *text = markup.escape(text);
         }
     }
+}
+
+pub(crate) fn parse(document: &str) -> serde_json::Value {
+    serde_json::from_str(document).expect("the document is JSON")
+}
+
+fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
+    let findings = document["tiercel"]["findings"].as_array().into_iter().flatten();
+    let shown = findings.filter(|finding| finding["alert"].is_object()).map(|finding| {
+        let mut alert = finding["alert"].clone();
+        alert["tiercel"] = json!({"fingerprint": finding["fingerprint"], "first_seen": finding["received_at"]});
+        alert
+    });
+    Some(shown.collect::<Vec<_>>()).filter(|shown| !shown.is_empty()).unwrap_or_else(|| vec![document.clone()])
 }
 
 fn title(notification: &Notification, alert: &Alert, document: &serde_json::Value) -> String {
@@ -181,8 +204,7 @@ pub(crate) struct Alerts {
 
 impl Alerts {
     pub(crate) fn new(alerts: &[ArchiveAlert]) -> Self {
-        let parse = |alert: &ArchiveAlert| serde_json::from_str(&alert.to_json()).expect("the document is JSON");
-        Self { alerts: alerts.iter().map(parse).collect() }
+        Self { alerts: alerts.iter().map(|alert| parse(&alert.to_json())).collect() }
     }
 }
 

@@ -4,6 +4,7 @@
 //! body is always valid JSON. `filters` has the filters besides those of Jinja.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use minijinja::value::{Serde, Value};
 use minijinja::{Environment, escape_formatter};
@@ -36,13 +37,19 @@ pub(crate) struct Template {
     name: &'static str,
 }
 
-/// Values of the variable `options`.
-type Options = BTreeMap<String, String>;
+/// What the templates of a preset have besides their variables.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Globals {
+    /// The variable `options`.
+    pub(crate) options: BTreeMap<String, String>,
+    /// Filters such as `alert | labels`: each renders its templates for an alert, and leaves out empty results.
+    pub(crate) mappings: BTreeMap<&'static str, Arc<BTreeMap<String, Template>>>,
+}
 
 impl Template {
     /// Compiles a template for plain text.
     pub(crate) fn text(source: &str) -> Result<Self, String> {
-        Self::compile(TEXT, source, &Options::new(), &example_messages())
+        Self::compile(TEXT, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template whose own text is markup. The values that it prints are escaped, unless they are marked `safe`.
@@ -52,35 +59,45 @@ impl Template {
             Markup::Markdown => MARKDOWN_TEXT,
             Markup::Html => HTML_TEXT,
         };
-        Self::compile(name, source, &Options::new(), &example_messages())
+        Self::compile(name, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template for plain text that has only the variable `options`.
-    pub(crate) fn options(source: &str, options: &Options) -> Result<Self, String> {
-        Self::compile::<()>(TEXT, source, options, &[])
+    pub(crate) fn options(source: &str, globals: &Globals) -> Result<Self, String> {
+        Self::compile::<()>(TEXT, source, globals, &[])
     }
 
     /// Compiles a template for an HTML document.
     #[cfg(feature = "smtp")]
     pub(crate) fn html(source: &str) -> Result<Self, String> {
-        Self::compile(HTML, source, &Options::new(), &example_messages())
+        Self::compile(HTML, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template for the JSON body of a notification.
-    pub(crate) fn json(source: &str, options: &Options) -> Result<Self, String> {
-        Self::compile(JSON, source, options, &example_messages())
+    pub(crate) fn json(source: &str, globals: &Globals) -> Result<Self, String> {
+        Self::compile(JSON, source, globals, &example_messages())
     }
 
     /// Compiles a template for a body with several alerts: plain text, or one or several JSON values.
-    pub(crate) fn archive(source: &str, options: &Options, is_text: bool) -> Result<Self, String> {
+    pub(crate) fn archive(source: &str, globals: &Globals, is_text: bool) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
-        Self::compile(if is_text { TEXT } else { JSON }, source, options, &[alerts])
+        Self::compile(if is_text { TEXT } else { JSON }, source, globals, &[alerts])
+    }
+
+    /// Compiles a template for a JSON body with one archived alert, whose keys are the variables.
+    pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, String> {
+        Self::compile(JSON, source, globals, &Alerts::new(&[examples::archived(1)]).alerts)
+    }
+
+    /// Compiles a template for the value that a service reports as an error. Its variables are `response`, as JSON, and
+    /// `text`.
+    pub(crate) fn response(source: &str) -> Result<Self, String> {
+        Self::compile::<()>(TEXT, source, &Globals::default(), &[])
     }
 
     /// Compiles a template for plain text about an archived alert.
-    #[cfg(feature = "kafka")]
     pub(crate) fn alert(source: &str) -> Result<Self, String> {
-        Self::compile(TEXT, source, &Options::new(), &Alerts::new(&[examples::archived(1)]).alerts)
+        Self::compile(TEXT, source, &Globals::default(), &Alerts::new(&[examples::archived(1)]).alerts)
     }
 
     /// Compiles a template for the subject, topic or routing key of an archived alert. Each value is printed as one word, as
@@ -88,7 +105,7 @@ impl Template {
     #[cfg(feature = "brokers")]
     pub(crate) fn subject(source: &str) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1)]).alerts;
-        let template = Self::compile(SUBJECT, source, &Options::new(), &alerts)?;
+        let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
         let subject = template.render(&alerts[0])?;
         if subject.is_empty() || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter)) {
             return Err(format!("expected a name without spaces and wildcards, found `{subject}`"));
@@ -100,7 +117,7 @@ impl Template {
     fn compile<E: Serialize>(
         name: &'static str,
         source: &str,
-        options: &Options,
+        globals: &Globals,
         examples: &[E],
     ) -> Result<Self, String> {
         let mut environment = Environment::new();
@@ -117,7 +134,10 @@ impl Template {
             Ok(output.write_str(&text)?)
         });
         filters::add(&mut environment);
-        environment.add_global("options", Serde(options));
+        environment.add_global("options", Serde(&globals.options));
+        for (name, templates) in globals.mappings.clone() {
+            environment.add_filter(name, move |Serde(alert): Serde<serde_json::Value>| render_each(&templates, &alert));
+        }
         environment.add_template_owned(name, source.to_owned()).map_err(|error| error.to_string())?;
         let template = Self { environment, name };
         for example in examples {
@@ -161,13 +181,21 @@ impl Template {
     }
 }
 
+fn render_each(templates: &BTreeMap<String, Template>, alert: &serde_json::Value) -> Value {
+    let values = templates.iter().filter_map(|(name, template)| {
+        let value = template.render(alert).inspect_err(|error| warn!(name, error, "failed to render label")).ok()?;
+        (!value.is_empty()).then(|| (name.as_str(), value))
+    });
+    Value::from_pairs(values)
+}
+
 /// A template for a text about an alert. Its variables are the keys of the alert in the JSON format of Falco.
 #[derive(Debug)]
 pub struct AlertTemplate(Template);
 
 impl AlertTemplate {
     pub fn compile(source: &str) -> Result<Self, String> {
-        Template::compile(TEXT, source, &Options::new(), &[document_of(&examples::archived(1).alert)]).map(Self)
+        Template::compile(TEXT, source, &Globals::default(), &[document_of(&examples::archived(1).alert)]).map(Self)
     }
 
     /// Returns the text, without white space at both ends.
@@ -177,7 +205,7 @@ impl AlertTemplate {
 }
 
 fn document_of(alert: &Alert) -> serde_json::Value {
-    serde_json::from_str(&alert.to_falco_json()).unwrap_or_default()
+    super::parse(&alert.to_falco_json())
 }
 
 /// Returns the names of the fields in `output_fields['...']` and `output_fields.name`.
@@ -235,7 +263,7 @@ mod tests {
     use super::*;
 
     fn json(source: &str) -> Result<Template, String> {
-        Template::json(source, &Options::new())
+        Template::json(source, &Globals::default())
     }
 
     #[track_caller]

@@ -12,6 +12,8 @@
 //! markup: markdown                             # or `html`: `title`, `text`, `fields` and `status` are escaped for it
 //! body: |                                      # variables: see `Message`; with `mode: archive`: `alerts`
 //!   {"topic": {{ options.topic }}, "text": {{ text }}}
+//! labels: {rule: "{{ rule }}"}                 # for the filter of this name; also `annotations`; users can add their own
+//! error: "{{ response.error }}"                # what a response with status 2xx reports, if anything; also has `text`
 //! update: {on: [acknowledged, resolved]}       # if the service can change what it received: see `UpdateOptions`
 //! example: |-                                  # for the documentation; tested
 //!   url: https://push.example.org
@@ -29,9 +31,10 @@ use serde_json::json;
 use tiercel_config::{Document, Located, Section};
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError, Url, read_secret};
 
-use crate::message::{Markup, MessageTemplates, Template, percent_encode};
+use crate::message::{Globals, Markup, MessageTemplates, Template, percent_encode};
 use crate::options::{BuiltReceiver, Context, Kind, Mode, properties};
-use crate::receivers::webhook::{Body, Notifications, UpdateOptions, Updates, Webhook};
+use crate::receivers::batches::BatchReceiver;
+use crate::receivers::webhook::{AlertWebhook, Body, Destination, Notifications, UpdateOptions, Updates, Webhook};
 
 macro_rules! presets {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../../presets/", $name, ".yaml")))),*] };
@@ -39,6 +42,7 @@ macro_rules! presets {
 
 const FILES: &[(&str, &str)] = &presets![
     "alertmanager",
+    "alertmanager_webhook",
     "clickhouse",
     "cliq",
     "cloudevents",
@@ -109,6 +113,12 @@ struct PresetFile {
     #[serde(default)]
     markup: Markup,
     body: String,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+    #[serde(default)]
+    error: String,
     update: Option<UpdateOptions>,
     example: String,
 }
@@ -122,7 +132,10 @@ fn json_type() -> String {
 enum PresetMode {
     #[default]
     Notify,
+    /// Many alerts in a request.
     Archive,
+    /// Notifications or, with `mode: archive`, each alert in a request of its own. The body uses only keys of the document.
+    Both,
 }
 
 #[derive(Debug, Deserialize)]
@@ -130,6 +143,9 @@ enum PresetMode {
 struct PresetOption {
     about: String,
     default: Option<String>,
+    /// The permitted values. Default: all.
+    #[serde(default)]
+    values: Vec<String>,
     /// The value is read from a file.
     #[serde(default)]
     secret: bool,
@@ -138,6 +154,11 @@ struct PresetOption {
 /// Templates that people can set for notifications.
 const TEXTS: [(&str, &str); 2] =
     [("title", "Template for the first line."), ("text", "Template for the text. Default: the output of the rule.")];
+
+const BODY: &str = "Template that replaces the body. The default is in `aggregator/notify/presets`.";
+
+const MAPPING: &str = "Names with templates for their values, such as `team: '{{ output_fields.team }}'`, in addition to the \
+    defaults. An empty value removes one.";
 
 impl Preset {
     fn parse((name, text): (&'static str, &'static str)) -> Self {
@@ -151,7 +172,8 @@ impl Preset {
     #[cfg(test)]
     pub(crate) fn service_path(&self) -> Option<String> {
         let options = self.file.options.keys().map(|name| (name.clone(), format!("my-{name}"))).collect();
-        let service = Template::options(self.file.url.as_deref()?, &options).unwrap().render(&()).unwrap();
+        let globals = Globals { options, ..Globals::default() };
+        let service = Template::options(self.file.url.as_deref()?, &globals).unwrap().render(&()).unwrap();
         Some(Url::parse(&service).unwrap().path().to_owned())
     }
 
@@ -161,7 +183,13 @@ impl Preset {
         let texts = TEXTS.into_iter().filter(|(name, _)| used.contains(*name));
         let texts = texts.map(|(name, about)| (name.to_owned(), about));
         let options = self.file.options.iter().map(|(name, option)| (option.key(name), option.about.as_str()));
-        options.chain(texts).collect()
+        let mappings = self.mappings().map(|(name, _)| (name.to_owned(), MAPPING));
+        options.chain(texts).chain(mappings).chain([("body".to_owned(), BODY)]).collect()
+    }
+
+    fn mappings(&self) -> impl Iterator<Item = (&'static str, &BTreeMap<String, String>)> {
+        let all = [("labels", &self.file.labels), ("annotations", &self.file.annotations)];
+        all.into_iter().filter(|(_, defaults)| !defaults.is_empty())
     }
 
     /// Reads the values of the options, and reports those that are missing.
@@ -169,14 +197,15 @@ impl Preset {
         &self,
         document: &mut Document,
         section: &Section,
-        given: &BTreeMap<String, Located<String>>,
+        given: &BTreeMap<String, String>,
     ) -> Option<BTreeMap<String, String>> {
         let mut values = BTreeMap::new();
         for (name, option) in &self.file.options {
             let key = option.key(name);
             let value = match (given.get(&key), &option.default) {
-                (Some(path), _) if option.secret => read_secret(Path::new(&path.value)),
-                (Some(value), _) => Ok(value.value.clone()),
+                (Some(path), _) if option.secret => read_secret(Path::new(path)),
+                (Some(value), _) if option.values.is_empty() || option.values.contains(value) => Ok(value.clone()),
+                (Some(value), _) => Err(format!("expected `{}`, found `{value}`", option.values.join("` or `"))),
                 (None, Some(default)) => Ok(default.clone()),
                 (None, None) => {
                     document.error(section, format!("missing key `{key}`: {}", option.about));
@@ -192,13 +221,14 @@ impl Preset {
     }
 
     /// Completes the configured URL and headers.
-    fn client(&self, mut http: HttpOptions, options: &BTreeMap<String, String>) -> Result<HttpClient, OptionError> {
+    fn client(&self, mut http: HttpOptions, globals: &Globals) -> Result<HttpClient, OptionError> {
         let render = |key, template: &str| {
-            let rendered = Template::options(template, options).and_then(|template| template.render(&()));
+            let rendered = Template::options(template, globals).and_then(|template| template.render(&()));
             rendered.map_err(|reason| OptionError { key, reason })
         };
         if http.url.is_none() && http.url_file.is_none() {
-            let encoded = options.iter().map(|(name, value)| (name.clone(), percent_encode(value))).collect();
+            let options = globals.options.iter().map(|(name, value)| (name.clone(), percent_encode(value))).collect();
+            let encoded = Globals { options, ..Globals::default() };
             let url = self.file.url.as_deref().map(|url| Template::options(url, &encoded)?.render(&()));
             http.url = url.transpose().map_err(|reason| OptionError { key: "url", reason })?;
         }
@@ -223,20 +253,45 @@ impl Preset {
     fn receiver(
         &self,
         http: HttpOptions,
-        options: &BTreeMap<String, String>,
-        given: &BTreeMap<String, Located<String>>,
+        globals: &Globals,
+        given: &BTreeMap<String, String>,
         context: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
-        let client = self.client(http, options)?;
-        let body = |reason| OptionError { key: "body", reason };
-        let content_type = self.file.content_type.clone();
-        if matches!(self.file.mode, PresetMode::Archive) {
-            let is_text = content_type.starts_with("text/");
-            let body = Template::archive(&self.file.body, options, is_text).map_err(body)?;
-            return Ok(BuiltReceiver::Archive(Arc::new(Webhook { client, content_type, body })));
+        let destination = Destination {
+            client: self.client(http, globals)?,
+            content_type: self.file.content_type.clone(),
+            id_tokens: None,
+            error: Some(Template::response(&self.file.error).expect("a test builds every preset")),
+        };
+        let source = given.get("body").unwrap_or(&self.file.body);
+        let in_body = |reason| OptionError { key: "body", reason };
+        match (self.file.mode, context.mode) {
+            (PresetMode::Archive, _) => {
+                let is_text = destination.content_type.starts_with("text/");
+                let body = Template::archive(source, globals, is_text).map_err(in_body)?;
+                Ok(BuiltReceiver::Archive(Arc::new(Webhook { destination, body })))
+            }
+            (PresetMode::Both, Mode::Archive) => {
+                let body = Some(Template::archive_one(source, globals).map_err(in_body)?);
+                Ok(BatchReceiver::build(AlertWebhook { destination, signer: None, body, batch_size: 1 }, Mode::Archive))
+            }
+            (PresetMode::Notify, _) | (PresetMode::Both, Mode::Notify) => {
+                let body = Template::json(source, globals).map_err(in_body)?;
+                let body = self.notifications(body, &globals.options, given, context)?;
+                Ok(BuiltReceiver::Notifier(Box::new(Webhook { destination, body })))
+            }
         }
+    }
+
+    fn notifications(
+        &self,
+        body: Template,
+        options: &BTreeMap<String, String>,
+        given: &BTreeMap<String, String>,
+        context: &Context<'_>,
+    ) -> Result<Notifications, OptionError> {
         let text = |key: &'static str| {
-            let source = given.get(key).map(|source| Template::markup(&source.value, self.file.markup));
+            let source = given.get(key).map(|source| Template::markup(source, self.file.markup));
             source.transpose().map_err(|reason| OptionError { key, reason })
         };
         let texts = MessageTemplates {
@@ -245,14 +300,34 @@ impl Preset {
             markup: self.file.markup,
             external_url: context.external_url.map(str::to_owned),
         };
-        let body = Body::Template { body: Template::json(&self.file.body, options).map_err(body)?, texts };
-        let updates = self.file.update.as_ref().map(Updates::new).transpose();
-        let updates = updates.map_err(|reason| OptionError { key: "update", reason })?;
+        let updates = self.file.update.as_ref().filter(|_| options.get("send_resolved").is_none_or(|it| it == "true"));
+        let updates = updates.map(Updates::new).transpose().map_err(|reason| OptionError { key: "update", reason })?;
         let secret = options.get("webhook_secret").filter(|secret| !secret.is_empty());
         let webhook_key = secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
-        let body = Notifications { signer: None, body, updates, webhook_key };
-        Ok(BuiltReceiver::Notifier(Box::new(Webhook { client, content_type, body })))
+        Ok(Notifications { signer: None, body: Body::Template { body, texts }, updates, webhook_key })
     }
+}
+
+/// Compiles the templates of labels or annotations, and reports errors in those that are `given`.
+fn mapping(
+    defaults: &BTreeMap<String, String>,
+    given: Option<Section>,
+    document: &mut Document,
+) -> BTreeMap<String, Template> {
+    let compile = |source| Template::alert(source).expect("a test builds every preset");
+    let mut templates: BTreeMap<_, _> = defaults.iter().map(|(name, source)| (name.clone(), compile(source))).collect();
+    let given = given.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
+    for (name, source) in given.unwrap_or_default() {
+        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if !is_word || !name.starts_with(|first: char| !first.is_ascii_digit()) {
+            document.error(&source, format!("expected a name of letters, digits and `_`, found `{name}`"));
+        }
+        match Template::alert(&source.value) {
+            Ok(template) => drop(templates.insert(name, template)),
+            Err(reason) => document.error(&source, reason),
+        }
+    }
+    templates
 }
 
 impl PresetOption {
@@ -270,15 +345,19 @@ impl Kind for Preset {
         match self.file.mode {
             PresetMode::Notify => &[Mode::Notify],
             PresetMode::Archive => &[Mode::Archive],
+            PresetMode::Both => &[Mode::Notify, Mode::Archive],
         }
     }
 
     fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver> {
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
-        let (http, given) = document.read_with_texts::<HttpOptions>(section, &names)?;
-        let options = self.values(document, section, &given)?;
-        let built = self.receiver(http, &options, &given, context);
+        let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
+        let mappings = self.mappings().map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
+        let mappings = mappings.collect();
+        let given = given.into_iter().filter_map(|(key, text)| Some((key, document.read(&text)?))).collect();
+        let globals = Globals { options: self.values(document, section, &given)?, mappings };
+        let built = self.receiver(http, &globals, &given, context);
         built.map_err(|OptionError { key, reason }| document.error_in(section, key, reason)).ok()
     }
 
@@ -295,7 +374,7 @@ impl Kind for Preset {
         });
         properties(&mut schema).extend(shared);
         let options = self.keys().into_iter().map(|(name, about)| {
-            let types = ["string", "integer"];
+            let types = if about == MAPPING { json!("object") } else { json!(["string", "integer", "boolean"]) };
             (name, json!({"description": about, "type": types}))
         });
         properties(&mut schema).extend(options);

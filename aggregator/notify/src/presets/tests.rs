@@ -177,9 +177,9 @@ async fn values_of_an_alert_never_become_markup() {
         writeln!(unescaped, "{}", format!("{}: {}", preset.name, places.join(" ")).trim_end()).unwrap();
     }
     expect_test::expect![[r#"
-        alertmanager: description summary alertname
+        alertmanager: description info summary alertname rule
+        alertmanager_webhook: description info summary alertname rule description info summary alertname rule alertname
         cliq:
-        cloudevents: output proc.cmdline rule rule
         datadog: * text title
         discord:
         google_chat:
@@ -500,12 +500,12 @@ const COMPATIBLE: [(&str, &str); 13] = [
     ("datadog", "/text /alert_type /source_type_name"),
     ("opsgenie", "/priority"),
     ("pagerduty", "/event_action"),
-    ("loki", "/streams/0/values/0/0 /streams/0/values/0/1 /streams/0/stream/rule /streams/0/stream/priority"),
+    ("loki", "/streams/0/values/0/0 /streams/0/values/0/1 /streams/0/stream"),
     ("splunk", "/sourcetype /event/output /event/output_fields /event/rule /event/hostname"),
     ("dynatrace", "/0/event.name /0/event.provider /0/severity /0/host.name /0/log.source /0/process.executable.name"),
     (
         "alertmanager",
-        "/0/labels/alertname /0/labels/severity /0/labels/priority /0/labels/source /0/labels/eventsource",
+        "/0/labels/rule /0/labels/tags /0/annotations/info /0/labels/alertname /0/labels/severity /0/labels/priority /0/labels/source /0/labels/eventsource",
     ),
 ];
 
@@ -557,4 +557,146 @@ fn agree(sent: &Value, expected: &Value) -> bool {
         }
         _ => sent == expected,
     }
+}
+
+fn preset(name: &str) -> &'static Preset {
+    all().iter().find(|preset| preset.name == name).unwrap()
+}
+
+/// Sends an example to a server with this answer.
+async fn answered(preset: &Preset, response: &'static str) -> Result<(), String> {
+    let url = testing::serve(0, move |_, _| HttpResponse::Ok().body(response));
+    let (_secrets, receivers) = from_example(preset, &url, &[]);
+    let result = match receivers.get("test") {
+        Some(notifier) => crate::Notifier::deliver(notifier, &examples::finding()).await.map(drop),
+        None => receivers.archive("test").unwrap().store(&[examples::archived(1)]).await.map(drop),
+    };
+    result.map_err(|error| error.to_string())
+}
+
+/// The responses are from the documentation of the services. Each failure contains `why`.
+#[actix_web::test]
+async fn failure_in_a_response_with_status_200_is_a_failure() {
+    let cases = [
+        ("clickhouse", "", "Code: 60. DB::Exception: why"),
+        ("datadog", r#"{"status": "ok"}"#, r#"{"errors": ["why"]}"#),
+        ("datadog_logs", "{}", r#"{"errors": [{"detail": "why"}]}"#),
+        ("dynatrace", "", r#"{"success": {"code": 200, "message": "why"}}"#),
+        (
+            "kafka_rest",
+            r#"{"offsets": [{"offset": 1, "error": null}]}"#,
+            r#"{"offsets": [{"error": null}, {"error": "why"}]}"#,
+        ),
+        (
+            "openobserve",
+            r#"{"status": [{"successful": 1, "failed": 0}]}"#,
+            r#"{"status": [{"failed": 1, "error": "why"}]}"#,
+        ),
+        (
+            "otlp_logs",
+            r#"{"partialSuccess": {"rejectedLogRecords": "0", "errorMessage": "a warning"}}"#,
+            r#"{"partialSuccess": {"rejectedLogRecords": "1", "errorMessage": "why"}}"#,
+        ),
+        (
+            "otlp_traces",
+            r#"{"partialSuccess": {}}"#,
+            r#"{"partialSuccess": {"rejectedSpans": 1, "errorMessage": "why"}}"#,
+        ),
+        (
+            "quickwit",
+            r#"{"num_rejected_docs": 0}"#,
+            r#"{"num_rejected_docs": 1, "parse_failures": [{"message": "why"}]}"#,
+        ),
+        ("rocketchat", r#"{"success": true}"#, r#"{"success": false, "error": "why"}"#),
+        ("slack", "ok", r#"{"ok": false, "error": "why"}"#),
+        ("splunk_oncall", r#"{"result": "success"}"#, r#"{"result": "failure", "message": "why"}"#),
+        ("teams", "1", "Webhook message delivery failed with error: why"),
+        ("telegram", r#"{"ok": true}"#, r#"{"ok": false, "description": "why"}"#),
+        ("zincsearch", r#"{"record_count": 1}"#, r#"{"error": "why"}"#),
+    ];
+    let with_errors = all().iter().filter(|preset| !preset.file.error.is_empty());
+    assert!(with_errors.map(|preset| preset.name).eq(cases.map(|(name, ..)| name)));
+    for (name, success, failure) in cases {
+        assert_eq!(answered(preset(name), success).await, Ok(()), "{name}");
+        assert!(answered(preset(name), failure).await.is_err_and(|error| error.contains("why")), "{name}");
+    }
+    for preset in all() {
+        let result = answered(preset, "\n<!DOCTYPE html><title>Log in</title>").await;
+        assert!(result.is_err_and(|error| error.contains("a web page")), "{}", preset.name);
+    }
+}
+
+#[actix_web::test]
+async fn labels_and_bodies_can_be_overridden() {
+    let (url, seen) = serve();
+    let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();
+    let labels = r#"labels: {tags: '', hostname: 'on {{ hostname }}', uid: "{{ output_fields['user.loginuid'] }}"}"#;
+    testing::store(&*archive("loki", &format!("url: '{url}', {labels}")), [1]).await.unwrap();
+    expect_test::expect![[
+        r#"{"hostname":"on web-1","priority":"Warning","rule":"Read sensitive file","source":"syscall","uid":"1000"}"#
+    ]]
+    .assert_eq(&last()["streams"][0]["stream"].to_string());
+    testing::store(&*archive("loki", &format!("url: '{url}', body: '{{{{ alerts | length }}}}'")), [1, 2])
+        .await
+        .unwrap();
+    assert_eq!(last(), 2);
+    let (_secrets, receivers) =
+        from_example(preset("pagerduty"), &url, &["body: '[{{ options.routing_key }}, {{ rule }}]'"]);
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &examples::finding()).await.unwrap();
+    assert_eq!(last(), json!(["pagerduty-key", "Read sensitive file"]));
+    testing::store(&*archive("webhook", &format!("url: '{url}', batch_size: 2, body: '{{{{ hostname }}}}'")), [1, 2])
+        .await
+        .unwrap();
+    assert_eq!(last(), json!(["web-1", "web-1"]));
+    testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2]).await.unwrap();
+    assert_eq!(
+        [last()["id"].take(), last()["id"].take()],
+        [2, 1].map(|it| examples::archived(it).alert_id.to_string())
+    );
+}
+
+/// Returns the keys and types in a body.
+fn shape(value: &Value) -> Value {
+    match value {
+        Value::Object(entries) => entries.iter().map(|(key, value)| (key, shape(value))).collect(),
+        Value::Array(items) => items.iter().map(shape).collect(),
+        Value::String(_) => "text".into(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+/// Tests `alertmanager_webhook` against what the real Alertmanager sends for the same alert.
+#[actix_web::test]
+async fn webhook_has_the_body_of_alertmanager_with_server() {
+    let (url, seen) = serve();
+    let directory = tempfile::tempdir().unwrap();
+    let (path, port) = (directory.path().display(), free_port());
+    let config = json!({
+        "route": {"receiver": "pager", "group_by": ["alertname"], "group_wait": "0s"},
+        "receivers": [{"name": "pager", "webhook_configs": [{"url": url}]}],
+    });
+    fs::write(directory.path().join("config"), config.to_string()).unwrap();
+    let options = format!(
+        "--config.file={path}/config --storage.path={path} --web.listen-address=127.0.0.1:{port} --cluster.listen-address="
+    );
+    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else { return };
+    let ours: Value =
+        serde_json::from_str(&send(preset("alertmanager_webhook"), &examples::finding()).await.1).unwrap();
+    let client = HttpOptions { url: Some(format!("http://127.0.0.1:{port}/api/v2/alerts")), ..HttpOptions::default() };
+    let client = client.client(&[]).unwrap();
+    let alert = json!([{"labels": ours["alerts"][0]["labels"], "annotations": ours["alerts"][0]["annotations"]}]);
+    client.send(client.post().json(&alert)).await.unwrap();
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while seen.lock().unwrap().is_empty() {
+        assert!(std::time::Instant::now() < deadline, "Alertmanager sends nothing");
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    let theirs: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
+    assert_eq!(shape(&ours), shape(&theirs));
+    for key in ["/version", "/status", "/receiver", "/groupLabels", "/commonLabels", "/alerts/0/endsAt"] {
+        assert_eq!(ours.pointer(key), theirs.pointer(key), "{key}");
+    }
+    let group: Value = serde_json::from_str(&send(preset("alertmanager_webhook"), &examples::group()).await.1).unwrap();
+    assert_eq!((&group["groupLabels"], &group["truncatedAlerts"]), (&json!({"hostname": "web-1"}), &json!(8)));
+    assert_eq!(group["alerts"][0]["labels"], ours["alerts"][0]["labels"]);
 }

@@ -3,20 +3,23 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write as _;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::future::BoxFuture;
-use tiercel_alert::Text;
-use tiercel_http_client::RequestError;
+use tiercel_alert::{Alert, Text};
+use tiercel_config::TimeSpan;
+use tiercel_http_client::{OptionError, RequestError};
 use tiercel_state::{ArchiveAlert, Notification, UnixMillis};
 use tokio::sync::Mutex;
+use uuid::Uuid;
 
 use crate::message::document;
 use crate::options::{BuiltReceiver, Mode};
-use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
+use crate::{Archive, Batching, DeliveryError, Notifier, Receiver, RejectedAlert};
 
 /// Time limit of a batch. Each request has a limit of its own.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,20 +27,70 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit for the requests of a batch, if only the number of items limits a request.
 const BATCH_REQUESTS_MAX: usize = 100;
 
+/// Alerts in one object: about 20 MiB in memory by default, and five times as much at most.
+const OBJECT_ALERTS_DEFAULT: usize = 10_000;
+const OBJECT_ALERTS_MAX: usize = 50_000;
+
+/// A failure of an object store shows only when an object is written, and has to show within a minute.
+pub(crate) const OBJECT_INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
+const OBJECT_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+
 /// An alert or a notification.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Item {
     pub(crate) id: String,
     pub(crate) at: UnixMillis,
     pub(crate) json: String,
+    pub(crate) alert: Arc<Alert>,
+    /// The same for all alerts of a finding.
+    pub(crate) key: String,
     /// As for [`Archive::store_out_of_order`].
     is_out_of_order: bool,
 }
 
 impl Item {
     fn of(alert: &ArchiveAlert) -> Self {
-        Self { id: alert.alert_id.to_string(), at: alert.received_at, json: alert.to_json(), is_out_of_order: false }
+        Self {
+            id: alert.alert_id.to_string(),
+            at: alert.received_at,
+            json: alert.to_json(),
+            alert: alert.alert.clone(),
+            key: alert.fingerprint.to_string(),
+            is_out_of_order: false,
+        }
     }
+
+    fn of_notification(notification: &Notification) -> Self {
+        Self {
+            id: notification.key.to_string(),
+            at: notification.created_at,
+            json: document::render(notification),
+            alert: document::as_alert(notification).into_owned().into(),
+            key: document::key(notification),
+            is_out_of_order: false,
+        }
+    }
+
+    /// Consumers of falcosidekick expect this key.
+    pub(crate) fn json_with_uuid(&self) -> String {
+        self.json.replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
+    }
+
+    /// The name of an object that starts with this item. A batch that is sent again starts with the same one, even if its
+    /// size differs, and replaces the object.
+    pub(crate) fn object_name(&self) -> String {
+        format!("{}{}", self.id.replace('/', "-"), if self.is_out_of_order { "-single" } else { "" })
+    }
+}
+
+/// The same for all attempts and members.
+pub(crate) fn uuid(ids: &str) -> Uuid {
+    Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
+}
+
+/// Returns an array, unless a request never has more than one document.
+pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
+    if items_max > 1 { format!("[{}]", documents.join(",")) } else { documents.concat() }
 }
 
 /// An item that the service did not accept, although it accepted the request.
@@ -65,6 +118,11 @@ pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
     /// For services with an option for [`Self::ITEMS_MAX`].
     fn items_max(&self) -> usize {
         Self::ITEMS_MAX
+    }
+
+    fn batching(&self) -> Batching {
+        let default = Batching::default();
+        Batching { alerts_max: self.items_max().saturating_mul(BATCH_REQUESTS_MAX).min(default.alerts_max), ..default }
     }
 
     /// Sends one request.
@@ -169,8 +227,8 @@ impl<S: Service> Archive for BatchReceiver<S> {
         })
     }
 
-    fn batch_alerts_max(&self) -> usize {
-        self.service.items_max().saturating_mul(BATCH_REQUESTS_MAX)
+    fn batching(&self) -> Batching {
+        self.service.batching()
     }
 
     fn gets_earlier_alerts(&self) -> bool {
@@ -181,10 +239,7 @@ impl<S: Service> Archive for BatchReceiver<S> {
 impl<S: Service> Notifier for BatchReceiver<S> {
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            let id = notification.key.to_string();
-            let item =
-                Item { id, at: notification.created_at, json: document::render(notification), is_out_of_order: false };
-            match self.send(vec![item], &mut BTreeSet::new()).await?.pop() {
+            match self.send(vec![Item::of_notification(notification)], &mut BTreeSet::new()).await?.pop() {
                 Some(rejected) => Err(DeliveryError::Permanent { source: anyhow::Error::msg(rejected.reason) }),
                 None => Ok(None),
             }
@@ -198,8 +253,27 @@ pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     DeliveryError::Retryable { after: retry_after, may_have_arrived, source: error.into() }
 }
 
-/// Returns the key of the object with a batch, and its content: compressed JSON lines. A batch that is sent again starts
-/// with the same alert, even if its size differs, and replaces the object.
+/// Checks the options `batch_size` and `batch_interval` of an object store.
+pub(crate) fn object_batching(
+    (size, interval): (Option<NonZeroUsize>, Option<TimeSpan>),
+    default_interval: Duration,
+    mode: Mode,
+) -> Result<Batching, OptionError> {
+    let alerts_max = size.map_or(OBJECT_ALERTS_DEFAULT, NonZeroUsize::get);
+    let batching = Batching { alerts_max, interval: interval.map_or(default_interval, |TimeSpan(interval)| interval) };
+    let (key, reason) = if mode == Mode::Notify && (size.is_some() || interval.is_some()) {
+        (if size.is_some() { "batch_size" } else { "batch_interval" }, "only archives have batches".to_owned())
+    } else if alerts_max > OBJECT_ALERTS_MAX {
+        ("batch_size", format!("expected at most {OBJECT_ALERTS_MAX}"))
+    } else if batching.interval > OBJECT_INTERVAL_MAX {
+        ("batch_interval", format!("expected at most {}", TimeSpan(OBJECT_INTERVAL_MAX)))
+    } else {
+        return Ok(batching);
+    };
+    Err(OptionError { key, reason })
+}
+
+/// Returns the key of the object with a batch, and its content: compressed JSON lines.
 pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     let first = items.first().expect("a request has an item");
     let date = tiercel_state::rfc3339(first.at);
@@ -207,9 +281,7 @@ pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     let date = date[..10].replace('-', "/");
     let prefix = prefix.trim_matches('/');
     let separator = if prefix.is_empty() { "" } else { "/" };
-    // A batch may start with the same alert.
-    let suffix = if first.is_out_of_order { "-single" } else { "" };
-    let key = format!("{prefix}{separator}{date}/{hour}/{}{suffix}.json.gz", first.id.replace('/', "-"));
+    let key = format!("{prefix}{separator}{date}/{hour}/{}.json.gz", first.object_name());
     let mut content = GzEncoder::new(Vec::new(), Compression::default());
     for item in items {
         writeln!(content, "{}", item.json).expect("memory can be written to");
@@ -239,6 +311,19 @@ mod tests {
             self.0.lock().unwrap().insert(object("", items).0, items.len());
             Box::pin(async { Ok(Vec::new()) })
         }
+    }
+
+    #[test]
+    fn batch_fits_into_the_time_limit_or_is_an_object() {
+        let batching = |kind, options: &str| {
+            let Batching { alerts_max, interval } =
+                crate::testing::archive(kind, &format!("url: 'http://a'{options}")).batching();
+            (alerts_max, interval.as_secs())
+        };
+        assert_eq!(batching("webhook", ""), (100, 0));
+        assert_eq!(batching("webhook", ", batch_size: 500"), (1_000, 0));
+        assert_eq!(batching("s3", ", bucket: b"), (10_000, 30));
+        assert_eq!(batching("gcp_storage", ", bucket: b, batch_size: 5, batch_interval: 10m"), (5, 600));
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use tiercel_http_client::{OptionError, TlsOptions, read_secret};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
-use crate::message::Template;
+use crate::message::{Template, parse};
 use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
@@ -83,6 +83,11 @@ impl BrokerOptions {
 }
 
 impl Brokers {
+    #[cfg(feature = "kafka")]
+    pub(super) fn has_login(&self) -> bool {
+        self.login.is_some()
+    }
+
     /// Reads the user name and the password.
     pub(super) fn credentials(&self) -> anyhow::Result<Option<(String, String)>> {
         let read = |(username, path): &(String, PathBuf)| {
@@ -111,8 +116,7 @@ pub(super) struct Message {
 impl Message {
     fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, String> {
         let document = alert.to_json();
-        let variables: serde_json::Value = serde_json::from_str(&document).expect("the document is JSON");
-        let mut subject = subject.render(&variables)?;
+        let mut subject = subject.render(&parse(&document))?;
         let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
         // NATS has no subjects that end with a separator.
         subject.truncate(subject[..end].trim_end_matches('.').len());

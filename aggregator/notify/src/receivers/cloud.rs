@@ -45,12 +45,21 @@ impl Environment {
     /// Returns a context with variables and files, but no HTTP. No context runs programs.
     pub(super) fn context(&self) -> Context {
         let variables = StaticEnv { home_dir: self.variable("HOME").map(Into::into), envs: self.variables.clone() };
-        Context::new().with_env(variables).with_file_read(Files).with_crypto(Ring)
+        Context::new().with_env(variables).with_file_read(Files).with_crypto(Ring::default())
+    }
+
+    /// Sends a request to a server of tokens. Every status other than 2xx is an error.
+    pub(super) async fn send(&self, request: http::Request<Bytes>) -> anyhow::Result<String> {
+        let (head, body) = request.into_parts();
+        let options = HttpOptions { url: Some(head.uri.to_string()), ..self.http.clone() };
+        let client = options.client(&[])?;
+        let request = client.request(head.method, options.url()?).headers(head.headers).body(body);
+        Ok(read_text(client.send(request).await?).await?)
     }
 
     /// Asks one provider. The default chains of `reqsign` would continue with another identity after an error.
     pub(super) async fn load<P: ProvideCredential>(&self, provider: P) -> anyhow::Result<P::Credential> {
-        let http = Arc::new(Http { options: self.http.clone(), failure: Mutex::default() });
+        let http = Arc::new(Http { environment: self.clone(), failure: Mutex::default() });
         let loaded = provider.provide_credential(&self.context().with_http_send(http.clone())).await;
         let failure = http.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
         loaded.map_err(|error| failure.unwrap_or_else(|| error.into()))?.context("missing, incomplete or not supported")
@@ -79,35 +88,32 @@ impl FileRead for Files {
 
 #[derive(Debug)]
 struct Http {
-    options: HttpOptions,
+    environment: Environment,
     /// Why the last request failed. Some providers leave the cause out of their errors.
     failure: Mutex<Option<anyhow::Error>>,
 }
 
-impl Http {
-    async fn send(&self, request: http::Request<Bytes>) -> anyhow::Result<http::Response<Bytes>> {
-        let (head, body) = request.into_parts();
-        let options = HttpOptions { url: Some(head.uri.to_string()), ..self.options.clone() };
-        let client = options.client(&[])?;
-        let request = client.request(head.method, options.url()?).headers(head.headers).body(body);
-        Ok(http::Response::new(read_text(client.send(request).await?).await?.into()))
-    }
-}
-
 impl HttpSend for Http {
     async fn http_send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Error> {
-        self.send(request).await.map_err(|error| {
+        self.environment.send(request).await.map(|text| http::Response::new(text.into())).map_err(|error| {
             *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
             Error::unexpected("request failed")
         })
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Ring;
+#[derive(Debug, Default)]
+pub(super) struct Ring {
+    /// `reqsign` presigns every URL as S3 expects it. Other services expect the hash of an empty payload at the end of the
+    /// canonical request.
+    pub(super) signs_empty_payload: bool,
+}
 
 impl CryptoProvider for Ring {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
+        if let Some(start) = input.strip_suffix(b"\nUNSIGNED-PAYLOAD").filter(|_| self.signs_empty_payload) {
+            return self.sha256(&[start, b"\n", hex::encode(self.sha256(b"")?).as_bytes()].concat());
+        }
         Ok(digest::digest(&digest::SHA256, input).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 

@@ -1,7 +1,7 @@
 //! The configured receivers by name, with statistics of their attempts.
 
 pub(crate) mod aws;
-mod batches;
+pub(crate) mod batches;
 #[cfg(feature = "brokers")]
 mod broker;
 pub(crate) mod cloud;
@@ -15,6 +15,9 @@ pub(crate) mod kafka;
 pub(crate) mod mqtt;
 #[cfg(feature = "nats")]
 pub(crate) mod nats;
+#[cfg(any(feature = "kafka", feature = "smtp"))]
+mod oauth;
+pub(crate) mod policy_report;
 #[cfg(feature = "postgresql")]
 pub(crate) mod postgresql;
 #[cfg(feature = "rabbitmq")]
@@ -35,7 +38,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use ring::hmac;
 use tiercel_alert::Text;
-use tiercel_state::{Notification, NotificationEvent};
+use tiercel_state::Notification;
 
 use super::{Archive, DeliveryError, DeliveryGuarantee, Notifier, Receiver};
 
@@ -222,9 +225,8 @@ impl Receiver for InstrumentedNotifier {
 impl Notifier for InstrumentedNotifier {
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
-            if notification.event != NotificationEvent::Alert && !self.inner.can_update() {
-                // A receiver of another kind had this name.
-                return Ok(None);
+            if !self.sends(notification) {
+                return Ok(notification.reference.clone());
             }
             let started = Instant::now();
             let without_links = (!self.action_links).then(|| Notification { link_key: None, ..notification.clone() });

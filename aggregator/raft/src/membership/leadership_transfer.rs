@@ -28,7 +28,7 @@ const ELECTIONS_MAX: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    /// Transfers leadership before this node stops, if it is the leader and there are other voters.
+    /// Transfers leadership, if this node is the leader and there are other voters.
     pub async fn resign(&self) {
         let others_vote = self.status().members.iter().any(|known| known.is_voter && known.node != self.node());
         if self.leads().is_err() || !others_vote {

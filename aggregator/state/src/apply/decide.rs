@@ -5,10 +5,13 @@ use tiercel_proto::{AlertId, Sequence};
 
 use crate::delivery::groups::{GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
+use crate::format::FURTHER_NODES_FORMAT;
 use crate::notification::OTHER_RULES;
 use crate::suppress::deduplication::Occurrence;
+use crate::suppress::spreads;
 use crate::{
-    AlertOutcome, Effect, PendingFinding, Policy, RateLimitSummary, Record, State, StoredAlert, UnixMillis, direct_id,
+    AlertOutcome, Effect, PendingFinding, Policy, RateLimitSummary, Record, SenderKind, State, StoredAlert, Target,
+    UnixMillis, direct_id,
 };
 
 impl State {
@@ -67,6 +70,9 @@ impl State {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
             Occurrence::Duplicate { of, seen, new_receivers } if new_receivers.is_empty() => {
                 self.counters.duplicates += 1;
+                if self.is_from_further_node(id, of, alert) {
+                    self.gather_further_node(id, alert);
+                }
                 return (AlertOutcome::Duplicate { of }, seen);
             }
             Occurrence::Duplicate { seen, new_receivers, .. } => (0, seen, new_receivers.into()),
@@ -74,6 +80,28 @@ impl State {
         let alert = StoredAlert { targets, ..alert.clone() };
         let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed, alert };
         (self.notify(&finding, policy, effects), seen)
+    }
+
+    /// Replicas on several nodes are one finding. But any agent can report any pod, so the first alert may be an invention that
+    /// is to hide this one.
+    fn is_from_further_node(&self, id: AlertId, first: AlertId, alert: &StoredAlert) -> bool {
+        id.spool != first.spool
+            && alert.sender.kind == SenderKind::Agent
+            && self.format() >= FURTHER_NODES_FORMAT
+            && self.producers.owner(first.spool).is_some_and(|owner| *owner != alert.sender.name)
+    }
+
+    fn gather_further_node(&mut self, id: AlertId, alert: &StoredAlert) {
+        let resource = format!("{} on {}", alert.resource, alert.sender.name).into();
+        let alert = StoredAlert { resource, ..alert.clone() };
+        let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed: 0, alert };
+        for Target { receiver, .. } in finding.alert.targets.iter() {
+            let grouping = spreads::further_node(receiver, &finding.alert);
+            if self.groups.gather(receiver, &grouping, finding.clone(), self.now) == GroupResult::Taken {
+                self.counters.routed += 1;
+                self.counters.routed_grouped += 1;
+            }
+        }
     }
 
     /// Removes the finding from all deduplication windows and groups: its next alert triggers a notification.

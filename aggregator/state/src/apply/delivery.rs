@@ -517,6 +517,7 @@ impl State {
             since: group.since,
             until: group.until,
             spreads: self.spreads(group)?,
+            fingerprints: group.fingerprints().collect(),
             omitted: group.omitted,
         }))
     }

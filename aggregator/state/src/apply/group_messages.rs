@@ -68,6 +68,12 @@ pub(super) fn message_key(group: &GroupContent) -> u128 {
 }
 
 impl State {
+    /// Returns the fingerprints of the findings in a message about a group, as long as it can be updated.
+    pub fn findings_in_message(&self, receiver: &str, key: u128) -> Vec<u128> {
+        let message = self.group_messages.0.get(&(key, receiver.into()));
+        message.into_iter().flat_map(|message| message.content.fingerprints()).collect()
+    }
+
     pub(super) fn group_reference(&self, receiver: &Text, update: &GroupContent) -> Option<Text> {
         self.group_messages.0.get(&(update.key, receiver.clone())).map(|message| message.reference.clone())
     }

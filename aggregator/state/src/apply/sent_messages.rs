@@ -156,6 +156,8 @@ impl State {
         let is_continued = |finding: &PendingFinding| {
             !message.is_closed
                 && finding.alert.priority >= message.finding.alert.priority
+                // The alert of a further node must not replace that of the first one.
+                && finding.alert.resource == message.finding.alert.resource
                 && self.now.since_ms(message.sent_at) < REPEATED_MS
         };
         matches!(content, PendingContent::Update(_)) || content.finding().is_some_and(is_continued)

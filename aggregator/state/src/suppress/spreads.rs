@@ -21,6 +21,9 @@ const WAIT_MS: u64 = 30_000;
 /// Minimum time between further notifications: the default of `group_interval`.
 const INTERVAL_MS: u64 = 300_000;
 
+/// Minimum time between notifications about further nodes of one finding: the replicas of a workload often do the same.
+const FURTHER_NODE_REPEAT_MS: u64 = 3_600_000;
+
 /// What receivers were notified about, by the key of the group for further resources.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Spreads {
@@ -64,6 +67,17 @@ impl Spreads {
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         self.by_group.expire(now);
     }
+}
+
+/// Returns the group for an alert that repeats that of another node.
+pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping> {
+    Arc::new(Grouping {
+        key: !group_key(receiver, alert),
+        labels: vec![("rule".into(), alert.rule.clone())],
+        wait_ms: WAIT_MS,
+        interval_ms: INTERVAL_MS,
+        repeat_interval_ms: FURTHER_NODE_REPEAT_MS,
+    })
 }
 
 fn group_key(receiver: &Text, alert: &StoredAlert) -> u128 {

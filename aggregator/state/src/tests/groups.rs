@@ -474,3 +474,70 @@ fn higher_priority_is_news() {
         "#]],
     );
 }
+
+#[test]
+fn second_node_with_a_finding_is_named_later() {
+    check(
+        "
+        0s admit lab-7 1 1 shell+=lab-7
+        1s claim 1
+        1s sent 1/1 first
+        2s admit lab-7=other 1 1 shell+=lab-7
+        3s admit web-1 1 1 shell+=web-1
+        4s admit web-2 1 1 shell+=web-2
+        33s tick
+        34s claim 2
+        34s show
+        34s sent 2/1 second
+        60s admit web-3 1 1 shell+=web-3
+        400s tick
+        ",
+        expect![[r#"
+            0s admit lab-7 1 1 shell+=lab-7
+              Accepted { through: Sequence(1) }
+              enqueued for hook
+              1 shell notified hook
+            1s claim 1
+              granted [1/1]
+            1s sent 1/1 first
+            2s admit lab-7=other 1 1 shell+=lab-7
+              Accepted { through: Sequence(1) }
+              1 shell duplicate of 1, seen 2
+            3s admit web-1 1 1 shell+=web-1
+              Accepted { through: Sequence(1) }
+              1 shell duplicate of 1, seen 3
+            4s admit web-2 1 1 shell+=web-2
+              Accepted { through: Sequence(1) }
+              1 shell duplicate of 1, seen 4
+            33s tick
+              enqueued for hook
+            34s claim 2
+              granted [2/1]
+            cluster - at 34.000s
+            producer 6c61622d370000000000000000000000/1/1 lab-7 through 1
+            producer 6f746865720000000000000000000000/1/1 lab-7 through 1
+            producer 7765622d310000000000000000000000/1/1 web-1 through 1
+            producer 7765622d320000000000000000000000/1/1 web-2 through 1
+            finding 7368656c6c first 6c61622d370000000000000000000000/1/1/1 duplicates 3 until 300.000s
+            0 rate limits in use
+            group rule=shell for hook open until 333.000s: 0 findings
+            message `first` to hook about finding 7368656c6c
+            notification 2 to hook: group rule=shell, 1 findings, attempt 1 claimed at 34.000s by node 1 in term 1
+            accepted 4
+            duplicates 3
+            notified 1
+            routed 2
+            routed notified 1
+            routed grouped 1
+            routed gathered 1
+            notifications 2
+            delivered 1
+            attempts 2
+            34s sent 2/1 second
+            60s admit web-3 1 1 shell+=web-3
+              Accepted { through: Sequence(1) }
+              1 shell duplicate of 1, seen 5
+            400s tick
+        "#]],
+    );
+}

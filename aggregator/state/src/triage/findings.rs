@@ -66,6 +66,38 @@ pub struct TrackedFinding {
     trend: [u32; TREND_HOURS],
 }
 
+/// Counts some of the alerts of a finding, in any order. The fields are those of [`TrackedFinding`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlertCounts {
+    hostnames: Vec<Text>,
+    priority: Priority,
+    first_at: UnixMillis,
+    last_at: UnixMillis,
+    alerts: u64,
+    trend: [u32; TREND_HOURS],
+}
+
+impl AlertCounts {
+    /// Starts at the time and priority of the first alerts that will be added.
+    pub fn new(at: UnixMillis, priority: Priority) -> Self {
+        Self { hostnames: Vec::new(), priority, first_at: at, last_at: at, alerts: 0, trend: [0; TREND_HOURS] }
+    }
+
+    pub fn add(&mut self, alerts: u64, at: UnixMillis, priority: Priority, hostname: &str) {
+        shift(&mut self.trend, self.last_at, at);
+        (self.first_at, self.last_at) = (self.first_at.min(at), self.last_at.max(at));
+        let hours = usize::try_from(self.last_at.0 / HOUR_MS - at.0 / HOUR_MS).unwrap_or(TREND_HOURS);
+        if let Some(count) = self.trend.get_mut(hours) {
+            *count = count.saturating_add(u32::try_from(alerts).unwrap_or(u32::MAX));
+        }
+        self.priority = self.priority.min(priority);
+        self.alerts += alerts;
+        if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.iter().any(|known| **known == *hostname) {
+            self.hostnames.push(hostname.into());
+        }
+    }
+}
+
 /// What a person decided about a finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
@@ -212,6 +244,12 @@ impl TrackedFinding {
             trend: [0; TREND_HOURS],
             silence: None,
         }
+    }
+
+    /// Returns the finding as if it had only these alerts.
+    pub fn with_counts(&self, counts: AlertCounts) -> Self {
+        let AlertCounts { hostnames, priority, first_at, last_at, alerts, trend } = counts;
+        Self { hostnames, priority, first_at, last_at, alerts, trend, ..self.clone() }
     }
 
     /// Returns the alerts in each of the 24 hours up to `now`, the current hour last.

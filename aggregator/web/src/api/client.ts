@@ -58,6 +58,9 @@ export function reasonOf(error: unknown): string {
   return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
+/** When a response was last stale, or `null`. */
+export const staleAt = signal<number | null>(null);
+
 /** Without a leader, it returns the state of the node that responds. A banner then says so. */
 export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   try {
@@ -65,7 +68,9 @@ export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   } catch (error) {
     if (!(error instanceof RequestError && error.code === "unavailable")) throw error;
     const stale = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
-    return request<T>("GET", stale, undefined, abort).catch(() => Promise.reject(error));
+    const response = await request<T>("GET", stale, undefined, abort).catch(() => Promise.reject(error));
+    staleAt.value = Date.now();
+    return response;
   }
 }
 

@@ -1,5 +1,5 @@
 /** What concerns all pages: no connection, no leader, and a change that failed. */
-import { changeError, revision, unavailableSince } from "../api/client";
+import { changeError, revision, staleAt, unavailableSince } from "../api/client";
 import { useData } from "../api/data";
 import type { Status } from "../api/types";
 import { clock } from "../format";
@@ -30,6 +30,23 @@ export function Banners() {
             acknowledged or silenced.
           </p>
           <a href={href("/cluster")}>Cluster</a>
+        </Notice>
+      )}
+      {staleAt.value !== null && status?.leader !== null && (
+        <Notice>
+          <p>
+            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data shown may be out of date.
+          </p>
+          <button
+            type="button"
+            class="link"
+            onClick={() => {
+              staleAt.value = null;
+              revision.value++;
+            }}
+          >
+            Reload
+          </button>
         </Notice>
       )}
       {changeError.value && (

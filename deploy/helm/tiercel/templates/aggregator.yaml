@@ -3,6 +3,10 @@
 {{- $labels := include "tiercel.labels" (list "aggregator" .) }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $falcosidekick := dig "config" dict (.Values.falcosidekick | default dict) }}
+{{- $writesReports := eq (toString ($falcosidekick.policyreport).enabled) "true" }}
+{{- range $config.receivers }}
+  {{- if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}
+{{- end }}
 {{- $user := include "tiercel.firstUser" . }}
 {{- $ownConfig := deepCopy $config }}
 {{- range list "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog" }}
@@ -51,6 +55,29 @@ metadata:
   labels: {{- $labels | nindent 4 }}
   annotations: {{- toYaml .Values.aggregator.serviceAccountAnnotations | nindent 4 }}
 ---
+{{- if $writesReports }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ .Release.Namespace }}-{{ $name }}
+  labels: {{- $labels | nindent 4 }}
+rules:
+  - {apiGroups: [wgpolicyk8s.io], resources: [policyreports, clusterpolicyreports], verbs: [create]}
+  - apiGroups: [wgpolicyk8s.io]
+    resources: [policyreports, clusterpolicyreports]
+    resourceNames: [falco-policy-report, falco-cluster-policy-report]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ .Release.Namespace }}-{{ $name }}
+  labels: {{- $labels | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-{{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+---
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -76,7 +103,7 @@ spec:
         {{- with .Values.aggregator.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ $writesReports }}
       {{- with .Values.aggregator.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::marker::PhantomData;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -140,18 +140,18 @@ impl Document {
         })
     }
 
-    /// Reads a section that has further keys besides those of a type: texts whose names are known only at run time.
-    pub fn read_with_texts<T: DeserializeOwned + JsonSchema>(
+    /// Reads a section that has further keys besides those of a type, whose names are known only at run time.
+    pub fn read_with_further_keys<T: DeserializeOwned + JsonSchema>(
         &mut self,
         section: &Section,
-        texts: &[&str],
-    ) -> Option<(T, BTreeMap<String, Located<String>>)> {
+        further: &[&str],
+    ) -> Option<(T, BTreeMap<String, Section>)> {
         let own = keys::<T>();
-        let texts: Vec<String> = texts.iter().map(|name| (*name).to_owned()).collect();
-        self.check_names(section, texts.iter().chain(&own));
-        let value = self.read_without(section, &texts)?;
-        let mut found: BTreeMap<String, Located<String>> = self.read_without(section, &own)?;
-        found.retain(|name, _| texts.contains(name));
+        let further: Vec<String> = further.iter().map(|name| (*name).to_owned()).collect();
+        self.check_names(section, further.iter().chain(&own));
+        let value = self.read_without(section, &further)?;
+        let mut found: BTreeMap<String, Section> = self.read_without(section, &own)?;
+        found.retain(|name, _| further.contains(name));
         Some((value, found))
     }
 
@@ -232,6 +232,21 @@ impl Document {
     /// Reports a value that is valid, but probably a mistake.
     pub fn warn<T>(&mut self, at: &Located<T>, message: String, help: String) {
         self.warnings.push(ConfigError { place: self.place(&at.key, false), message, help: Some(help) });
+    }
+
+    /// Warns if YAML has joined lines within a regular expression, which is at this place in a text that was read.
+    pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
+        let Place::File { start, .. } = self.place(&text.key, false) else { return };
+        let written = self.text.get(start..start + self.find(&text.key).value.length).unwrap_or_default();
+        let last = text.value.floor_char_boundary(pattern.end.saturating_sub(1));
+        let [first, last] = [pattern.start, last].map(|offset| yaml::offset_in(written, &text.value, offset));
+        let is_split = written.get(first..last).is_some_and(|pattern| pattern.contains('\n'));
+        // In double quotes, a backslash joins lines without a space.
+        if is_split && text.value.get(pattern).is_some_and(|pattern| pattern.contains([' ', '\n'])) {
+            let place = Place::File { start: start + first, end: start + first + 1 };
+            let message = "the regular expression continues in the next line, so it contains white space".to_owned();
+            self.warnings.push(ConfigError { place, message, help: Some("write it in one line".to_owned()) });
+        }
     }
 
     /// Returns the warnings so far, in the order of the file.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tiercel_http_client::{HttpClient, HttpOptions, Method, OptionError, RequestBuilder, Response, Url, read_text};
 
-use super::credentials::CredentialSource;
+use super::credentials::{CredentialSource, Role};
 use crate::DeliveryError;
 use crate::receivers::batches::retryable;
 use crate::receivers::cloud::{Environment, Ring};
@@ -31,6 +31,8 @@ pub(super) struct AwsOptions {
     pub(super) credentials_file: Option<PathBuf>,
     /// ARN of a role to assume with these credentials.
     pub(super) role_arn: Option<String>,
+    /// The external ID that this role requires.
+    pub(super) external_id: Option<String>,
 }
 
 /// Sends requests to one service.
@@ -57,6 +59,27 @@ pub(super) fn region_of(arn: &str) -> Option<&str> {
 }
 
 impl AwsOptions {
+    /// `region` is that in the address of the resource.
+    pub(super) fn credentials(
+        self,
+        environment: Environment,
+        region: Option<&str>,
+        is_aws: bool,
+    ) -> Result<CredentialSource, OptionError> {
+        let region = self.region.as_deref().or(region);
+        let region = region.or(environment.variable("AWS_REGION")).or(environment.variable("AWS_DEFAULT_REGION"));
+        let region = region.or((!is_aws).then_some(REGION_OF_OTHERS)).map(str::to_owned);
+        let region = region.ok_or_else(|| OptionError {
+            key: "region",
+            reason: "expected a region such as eu-central-1; AWS_REGION is not set either".to_owned(),
+        })?;
+        if self.external_id.is_some() && self.role_arn.is_none() {
+            return Err(OptionError { key: "external_id", reason: "requires `role_arn`".to_owned() });
+        }
+        let role = self.role_arn.map(|arn| Role { arn, external_id: self.external_id });
+        Ok(CredentialSource::new(environment, self.credentials_file.as_deref(), role, region))
+    }
+
     /// Builds the client of a service. `url` in the options replaces the URL of AWS. `bucket` becomes part of the host name.
     pub(super) fn client(
         self,
@@ -74,16 +97,10 @@ impl AwsOptions {
             }
         }
         let is_aws = http.url.is_none() && http.url_file.is_none();
-        let environment = Environment::of_receiver(&http);
-        let region = self.region.as_deref().or(region);
-        let region = region.or(environment.variable("AWS_REGION")).or(environment.variable("AWS_DEFAULT_REGION"));
-        let region = region.or((!is_aws).then_some(REGION_OF_OTHERS)).map(str::to_owned);
-        let region = region.ok_or_else(|| OptionError {
-            key: "region",
-            reason: "expected a region such as eu-central-1; AWS_REGION is not set either".to_owned(),
-        })?;
+        let credentials = self.credentials(Environment::of_receiver(&http), region, is_aws)?;
+        let region = &credentials.region;
         if is_aws {
-            http.url = Some(endpoint(service, &region));
+            http.url = Some(endpoint(service, region));
         }
         let mut url = http.url()?;
         if let Some(bucket) = bucket {
@@ -96,8 +113,7 @@ impl AwsOptions {
         let url = url.to_string().trim_end_matches('/').to_owned();
         // Only S3 signs the path as it is sent.
         let encoding = if service == "s3" { PercentEncodingMode::Single } else { PercentEncodingMode::Double };
-        let signer = RequestSigner::new(service, &region).with_percent_encoding_mode(encoding);
-        let credentials = CredentialSource::new(environment, self.credentials_file.as_deref(), self.role_arn, region);
+        let signer = RequestSigner::new(service, region).with_percent_encoding_mode(encoding);
         Ok(AwsClient { http: client, url, headers: http.headers, service, signer, credentials })
     }
 }
@@ -106,6 +122,10 @@ impl AwsClient {
     /// Scheme, host and port.
     pub(super) fn target(&self) -> String {
         self.http.target()
+    }
+
+    pub(super) fn region(&self) -> &str {
+        &self.credentials.region
     }
 
     /// Sends a request. `path` is percent-encoded and starts with a slash.
@@ -135,7 +155,9 @@ impl AwsClient {
             head.headers.insert(http::HeaderName::try_from(name)?, value.parse()?);
         }
         let credential = self.credentials.get().await?;
-        self.signer.sign_request(&Context::new().with_crypto(Ring), &mut head, Some(&credential), None).await?;
+        self.signer
+            .sign_request(&Context::new().with_crypto(Ring::default()), &mut head, Some(&credential), None)
+            .await?;
         // The client sets it, also after a redirect.
         head.headers.remove("host");
         Ok(self.http.request(head.method, url).headers(head.headers).body(body))

@@ -24,16 +24,23 @@ const IDENTITY_KEYS: [&str; 5] =
 #[derive(Debug)]
 pub(super) struct CredentialSource {
     environment: Environment,
-    role_arn: Option<String>,
-    region: String,
+    role: Option<Role>,
+    pub(super) region: String,
     cached: Mutex<Option<Credential>>,
+}
+
+/// A role to assume.
+#[derive(Debug)]
+pub(super) struct Role {
+    pub(super) arn: String,
+    pub(super) external_id: Option<String>,
 }
 
 impl CredentialSource {
     pub(super) fn new(
         mut environment: Environment,
         credentials_file: Option<&Path>,
-        role_arn: Option<String>,
+        role: Option<Role>,
         region: String,
     ) -> Self {
         let variables = &mut environment.variables;
@@ -43,7 +50,7 @@ impl CredentialSource {
             variables.insert("AWS_SHARED_CREDENTIALS_FILE".to_owned(), path.display().to_string());
         }
         variables.insert("AWS_REGION".to_owned(), region.clone());
-        Self { environment, role_arn, region, cached: Mutex::default() }
+        Self { environment, role, region, cached: Mutex::default() }
     }
 
     /// Keeps temporary credentials until two minutes before they expire. Files with keys are read again each time.
@@ -53,8 +60,9 @@ impl CredentialSource {
             return Ok(credential.clone());
         }
         let mut credential = self.load().await.context("failed to load AWS credentials")?;
-        if let Some(role) = &self.role_arn {
-            credential = self.assume(role, &credential).await.with_context(|| format!("failed to assume {role}"))?;
+        if let Some(role) = &self.role {
+            let assumed = self.assume(role, &credential).await;
+            credential = assumed.with_context(|| format!("failed to assume {}", role.arn))?;
         }
         Ok(cached.insert(credential).clone())
     }
@@ -105,13 +113,16 @@ impl CredentialSource {
         Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))
     }
 
-    async fn assume(&self, role: &str, credential: &Credential) -> anyhow::Result<Credential> {
+    async fn assume(&self, role: &Role, credential: &Credential) -> anyhow::Result<Credential> {
         let mut source = StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
         if let Some(token) = &credential.session_token {
             source = source.with_session_token(token);
         }
         let signer = Signer::new(self.environment.context(), source, RequestSigner::new("sts", &self.region));
-        let provider = AssumeRoleCredentialProvider::new(role.to_owned(), signer).with_region(self.region.clone());
+        let mut provider = AssumeRoleCredentialProvider::new(role.arn.clone(), signer).with_region(self.region.clone());
+        if let Some(id) = &role.external_id {
+            provider = provider.with_external_id(id.clone());
+        }
         let provider = provider.with_regional_sts_endpoint().with_role_session_name(SESSION_NAME.to_owned());
         self.environment.load(provider).await
     }

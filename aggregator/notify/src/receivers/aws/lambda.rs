@@ -1,5 +1,7 @@
 //! Invocations of a function.
 
+use std::num::NonZeroUsize;
+
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -9,7 +11,7 @@ use super::client::{AwsClient, AwsOptions, region_of};
 use crate::DeliveryError;
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
+use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documents};
 
 /// Invokes an AWS Lambda function and waits for its result. The event is an array of alerts or, with `mode: notify`, a
 /// notification. If the function fails, it is invoked again.
@@ -18,6 +20,8 @@ use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 pub(crate) struct LambdaConfig {
     /// Name or ARN of the function.
     function_name: String,
+    /// The most alerts in one event. With 1, the event is the alert instead of an array. Default: 1000.
+    batch_size: Option<NonZeroUsize>,
     #[serde(flatten)]
     aws: AwsOptions,
 }
@@ -26,7 +30,7 @@ pub(crate) struct LambdaConfig {
 struct Function {
     client: AwsClient,
     name: String,
-    mode: Mode,
+    batch_size: usize,
 }
 
 impl ReceiverConfig for LambdaConfig {
@@ -39,34 +43,36 @@ impl ReceiverConfig for LambdaConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.aws.client("lambda", region_of(&self.function_name), None, http)?;
-        let function = Function { client, name: self.function_name, mode: context.mode };
+        let batch_size = match (context.mode, self.batch_size) {
+            (Mode::Archive, size) => size.map_or(usize::MAX, NonZeroUsize::get),
+            (Mode::Notify, None) => 1,
+            (Mode::Notify, Some(_)) => {
+                return Err(OptionError { key: "batch_size", reason: "only archives have batches".to_owned() });
+            }
+        };
+        let function = Function { client, name: self.function_name, batch_size };
         Ok(BatchReceiver::build(function, context.mode))
     }
 }
 
-impl Function {
-    fn event(&self, items: &[Item]) -> String {
-        let alerts = items.iter().map(|item| item.json.as_str()).collect::<Vec<_>>().join(",");
-        match self.mode {
-            Mode::Archive => format!("[{alerts}]"),
-            Mode::Notify => alerts,
-        }
-    }
-}
-
 impl Service for Function {
-    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html), with some room for commas.
+    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html), with room for commas and UUIDs.
     const BYTES_MAX: usize = 5_000_000;
 
     fn target(&self) -> String {
         self.name.clone()
     }
 
+    fn items_max(&self) -> usize {
+        self.batch_size
+    }
+
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let path = format!("/2015-03-31/functions/{}/invocations", percent_encode(&self.name));
             let headers = [("content-type", "application/json"), ("x-amz-invocation-type", "RequestResponse")];
-            let response = self.client.send(Method::POST, &path, &headers, self.event(items).into_bytes()).await?;
+            let event = documents(&items.iter().map(Item::json_with_uuid).collect::<Vec<_>>(), self.batch_size);
+            let response = self.client.send(Method::POST, &path, &headers, event.into_bytes()).await?;
             if response.headers().contains_key("x-amz-function-error") {
                 let reason = read_text(response).await.unwrap_or_default();
                 return Err(DeliveryError::retryable(true, anyhow::anyhow!("function {} failed: {reason}", self.name)));

@@ -1,18 +1,23 @@
 //! Objects with compressed JSON lines.
 
+use std::num::NonZeroUsize;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_config::TimeSpan;
 use tiercel_http_client::{HttpOptions, Method, OptionError};
 
 use super::client::{AwsClient, AwsOptions};
-use crate::DeliveryError;
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, object};
+use crate::receivers::batches::{
+    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, object, object_batching,
+};
+use crate::{Batching, DeliveryError};
 
 /// Stores alerts as objects in Amazon S3 or, with `url`, a compatible store. Each object contains a batch as compressed
 /// JSON lines. Encryption, storage class and ACL are set with `headers`.
@@ -26,16 +31,26 @@ pub(crate) struct S3Config {
     prefix: String,
     /// Whether the bucket is in the path instead of the host name. Default: true with `url`, otherwise false.
     force_path_style: Option<bool>,
+    /// An object is written when it has this many alerts. Default: 10000.
+    batch_size: Option<NonZeroUsize>,
+    /// A smaller one is written when its first alert has waited for this time. Default: 30s.
+    batch_interval: Option<TimeSpan>,
     #[serde(flatten)]
     aws: AwsOptions,
 }
 
 #[derive(Debug)]
-struct Bucket {
-    client: AwsClient,
+pub(super) struct Bucket {
+    pub(super) client: AwsClient,
     /// Of the bucket in the URL.
     path: String,
+}
+
+#[derive(Debug)]
+struct JsonObjects {
+    bucket: Bucket,
     prefix: String,
+    batching: Batching,
 }
 
 impl ReceiverConfig for S3Config {
@@ -46,32 +61,54 @@ impl ReceiverConfig for S3Config {
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let is_aws = http.url.is_none() && http.url_file.is_none();
-        // The certificate of AWS is not valid for host names with more dots.
-        let in_path = self.force_path_style.unwrap_or(!is_aws || self.bucket.contains('.'));
-        let client = self.aws.client("s3", None, (!in_path).then_some(self.bucket.as_str()), http)?;
-        let path = if in_path { format!("/{}", percent_encode(&self.bucket)) } else { String::new() };
-        Ok(BatchReceiver::build(Bucket { client, path, prefix: self.prefix }, context.mode))
+        let bucket = Bucket::new(&self.bucket, self.force_path_style, self.aws, http)?;
+        let batching = object_batching((self.batch_size, self.batch_interval), OBJECT_INTERVAL_DEFAULT, context.mode)?;
+        Ok(BatchReceiver::build(JsonObjects { bucket, prefix: self.prefix, batching }, context.mode))
     }
 }
 
-impl Service for Bucket {
-    // One object per batch.
+impl Bucket {
+    pub(super) fn new(
+        name: &str,
+        is_in_path: Option<bool>,
+        aws: AwsOptions,
+        http: HttpOptions,
+    ) -> Result<Self, OptionError> {
+        let is_aws = http.url.is_none() && http.url_file.is_none();
+        // The certificate of AWS is not valid for host names with more dots.
+        let is_in_path = is_in_path.unwrap_or(!is_aws || name.contains('.'));
+        let client = aws.client("s3", None, (!is_in_path).then_some(name), http)?;
+        Ok(Self { client, path: if is_in_path { format!("/{}", percent_encode(name)) } else { String::new() } })
+    }
+
+    pub(super) fn target(&self) -> String {
+        format!("{}{}", self.client.target(), self.path)
+    }
+
+    pub(super) async fn put(&self, key: &str, content_type: &str, content: Vec<u8>) -> Result<(), DeliveryError> {
+        let key = key.split('/').map(percent_encode).collect::<Vec<_>>().join("/");
+        // Buckets with Object Lock reject objects without a checksum.
+        let checksum = STANDARD.encode(digest(&SHA256, &content));
+        let headers = [("content-type", content_type), ("x-amz-checksum-sha256", &*checksum)];
+        self.client.send(Method::PUT, &format!("{}/{key}", self.path), &headers, content).await.map(drop)
+    }
+}
+
+impl Service for JsonObjects {
     const BYTES_MAX: usize = 64 << 20;
 
     fn target(&self) -> String {
-        format!("{}{}", self.client.target(), self.path)
+        self.bucket.target()
+    }
+
+    fn batching(&self) -> Batching {
+        self.batching
     }
 
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let (key, content) = object(&self.prefix, items);
-            let key = key.split('/').map(percent_encode).collect::<Vec<_>>().join("/");
-            let path = format!("{}/{key}", self.path);
-            // Buckets with Object Lock reject objects without a checksum.
-            let checksum = STANDARD.encode(digest(&SHA256, &content));
-            let headers = [("content-type", "application/gzip"), ("x-amz-checksum-sha256", &*checksum)];
-            self.client.send(Method::PUT, &path, &headers, content).await?;
+            self.bucket.put(&key, "application/gzip", content).await?;
             Ok(Vec::new())
         })
     }

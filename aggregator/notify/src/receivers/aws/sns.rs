@@ -1,8 +1,11 @@
 //! Messages of a topic.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_alert::{Alert, FieldValue};
 use tiercel_http_client::{HttpOptions, Method, OptionError, read_text};
 
 use super::client::{AwsClient, AwsOptions, region_of};
@@ -17,14 +20,28 @@ use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 pub(crate) struct SnsConfig {
     /// ARN of the topic.
     topic_arn: String,
+    /// `json` (default) is the document. `text` is the output of the rule, with message attributes for filter policies:
+    /// `priority`, `rule`, `source`, `tags`, `hostname` and the output fields.
+    #[serde(default)]
+    format: Format,
     #[serde(flatten)]
     aws: AwsOptions,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+enum Format {
+    #[default]
+    Json,
+    Text,
 }
 
 #[derive(Debug)]
 struct Topic {
     client: AwsClient,
     arn: String,
+    format: Format,
 }
 
 impl ReceiverConfig for SnsConfig {
@@ -37,7 +54,7 @@ impl ReceiverConfig for SnsConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.aws.client("sns", region_of(&self.topic_arn), None, http)?;
-        Ok(BatchReceiver::build(Topic { client, arn: self.topic_arn }, context.mode))
+        Ok(BatchReceiver::build(Topic { client, arn: self.topic_arn, format: self.format }, context.mode))
     }
 }
 
@@ -46,8 +63,16 @@ impl Topic {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs([("Action", "PublishBatch"), ("Version", "2010-03-31"), ("TopicArn", &self.arn)]);
         for (index, item) in items.iter().enumerate() {
-            let key = |name| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
-            form.append_pair(&key("Id"), &index.to_string()).append_pair(&key("Message"), &message(&item.json));
+            let key = |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
+            let is_text = self.format == Format::Text;
+            let text = if is_text { printable(&item.alert.output) } else { message(&item.json) };
+            form.append_pair(&key("Id"), &index.to_string()).append_pair(&key("Message"), &text);
+            for (index, (name, (kind, value))) in is_text.then(|| attributes(&item.alert)).iter().flatten().enumerate()
+            {
+                let key = |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
+                form.append_pair(&key("Name"), name).append_pair(&key("Value.DataType"), kind);
+                form.append_pair(&key("Value.StringValue"), value);
+            }
             if self.arn.ends_with(".fifo") {
                 form.append_pair(&key("MessageGroupId"), MESSAGE_GROUP);
                 form.append_pair(&key("MessageDeduplicationId"), &item.id);
@@ -55,6 +80,29 @@ impl Topic {
         }
         form.finish()
     }
+}
+
+/// Returns type and value by name, without those that SNS rejects
+/// (https://docs.aws.amazon.com/sns/latest/dg/sns-message-attributes.html).
+fn attributes(alert: &Alert) -> BTreeMap<String, (&'static str, String)> {
+    let fields = alert.fields.iter().map(|(name, value)| {
+        let is_number = matches!(value, FieldValue::Signed(_) | FieldValue::Unsigned(_));
+        let name = name.replace('[', ".").replace(']', "");
+        (name, (if is_number { "Number" } else { "String" }, printable(&value.texts().join(","))))
+    });
+    let tags = alert.tags.join(",");
+    let own = [alert.priority.name(), &alert.rule, &alert.source, &tags, &alert.hostname];
+    let own = ["priority", "rule", "source", "tags", "hostname"].into_iter().zip(own);
+    let is_word = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it));
+    let is_reserved = |name: &str| ["aws.", "amazon."].iter().any(|start| name.to_ascii_lowercase().starts_with(start));
+    let all = fields.chain(own.map(|(name, value)| (name.to_owned(), ("String", printable(value)))));
+    all.filter(|(name, (_, value))| !value.is_empty() && name.split('.').all(is_word) && !is_reserved(name)).collect()
+}
+
+/// Replaces the characters that XML cannot contain.
+fn printable(text: &str) -> String {
+    let is_invalid = |it: char| it < ' ' && !"\t\n\r".contains(it) || matches!(it, '\u{fffe}' | '\u{ffff}');
+    text.replace(is_invalid, "?")
 }
 
 impl Service for Topic {

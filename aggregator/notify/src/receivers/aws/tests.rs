@@ -18,7 +18,7 @@ use tiercel_http_client::{HttpOptions, Method};
 use tiercel_state::{ArchiveAlert, UnixMillis};
 
 use super::client::{AwsClient, AwsOptions};
-use super::credentials::CredentialSource;
+use super::credentials::{CredentialSource, Role};
 use super::sns::element;
 use crate::message::percent_encode;
 use crate::receivers::cloud::Environment;
@@ -72,7 +72,7 @@ impl Aws {
 
     fn client(&self, service: &'static str) -> AwsClient {
         let credentials_file = Some(self.directory.path().join("credentials"));
-        let options = AwsOptions { region: Some("eu-central-1".to_owned()), credentials_file, role_arn: None };
+        let options = AwsOptions { region: Some("eu-central-1".to_owned()), credentials_file, ..AwsOptions::default() };
         let http = HttpOptions { url: Some(self.url()), timeout: Some(TIMEOUT.to_owned()), ..HttpOptions::default() };
         options.client(service, None, None, http).unwrap()
     }
@@ -284,7 +284,8 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
 }
 
 fn source(environment: Environment, credentials_file: Option<&Path>, role: Option<&str>) -> CredentialSource {
-    CredentialSource::new(environment, credentials_file, role.map(str::to_owned), "eu-central-1".to_owned())
+    let role = role.map(|arn| Role { arn: arn.to_owned(), external_id: None });
+    CredentialSource::new(environment, credentials_file, role, "eu-central-1".to_owned())
 }
 
 /// Returns the credentials after checking that they are temporary, and not requested again.
@@ -334,6 +335,16 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     temporary(source("agreed")).await;
     let error = format!("{:#}", source("guessed").get().await.unwrap_err());
     assert!(error.contains("profile `guessed`") && error.contains("returned 403 Forbidden"), "{error}");
+
+    let with_option = |id: &str| {
+        let options = json!({"credentials_file": home.join("credentials"), "role_arn": ROLE, "external_id": id});
+        let environment = Environment { http: http.clone(), ..environment(&[]) };
+        let options: AwsOptions = serde_json::from_value(options).unwrap();
+        options.credentials(environment, Some("eu-central-1"), true).unwrap()
+    };
+    temporary(with_option("agreed")).await;
+    let error = format!("{:#}", with_option("guessed").get().await.unwrap_err());
+    assert!(error.contains("returned 403 Forbidden"), "{error}");
 }
 
 /// Serves the credentials of a container and of an instance. Each has a new ID, and `/soon` expires in a minute.
@@ -470,4 +481,122 @@ async fn first_configured_source_is_used_and_no_other() {
         [credentials_file=DIR/keys role_arn=ROLE AWS_ENDPOINT_URL_STS=http://127.0.0.1:1]
           failed to assume arn:aws:iam::123456789012:role/alerts: failed to send request to http://127.0.0.1:1: Connection refused (os error 111)
     "#]].assert_eq(&results);
+}
+
+/// Runs a script with the packages of `dev/setup.sh`, and returns what it prints.
+fn python(script: &str, argument: &str) -> String {
+    let output = testing::command("python3").args(["-c", script, argument]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Tests `security_lake` against an emulator (moto), and Apache Arrow as the reader.
+#[tokio::test]
+async fn each_day_is_a_parquet_file_with_server() {
+    let Some(aws) = Aws::start(free_port()).await else { return };
+    let s3 = aws.client("s3");
+    s3.send(Method::PUT, "/lake", &[], BUCKET.into()).await.unwrap();
+    let at = |sequence, seconds: i64| {
+        let alert = examples::archived(sequence);
+        let time = tiercel_alert::Timestamp(alert.alert.time.0.saturating_add_signed(seconds * 1_000_000_000));
+        ArchiveAlert { alert: tiercel_alert::Alert { time, ..(*alert.alert).clone() }.into(), ..alert }
+    };
+    // The clock of the last sender is wrong by a year.
+    let alerts = [at(1, 0), at(2, -5), at(3, -86_400), at(4, -365 * 86_400)];
+    let options = json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
+    for _ in 0..2 {
+        assert_eq!(aws.archive("security_lake", options.clone()).store(&alerts).await.unwrap(), []);
+    }
+    let get = async |path: &str| s3.send(Method::GET, path, &[], Vec::new()).await.unwrap().bytes().await.unwrap();
+    let list = String::from_utf8(get("/lake").await.to_vec()).unwrap();
+    let script = "import sys, pyarrow.parquet as p\nrows = p.read_table(sys.argv[1]).to_pylist()\n\
+        print([(row['metadata']['uid'][-1], row['time']) for row in rows])\n\
+        print({**rows[0], 'raw_data': len(rows[0]['raw_data']) > 400})";
+    let (mut text, file) = (String::new(), aws.directory.path().join("object"));
+    for key in list.split("<Contents>").skip(1).map(|object| element(object, "Key").unwrap()) {
+        fs::write(&file, get(&format!("/lake/{}", key.replace('=', "%3D"))).await).unwrap();
+        text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
+    }
+    expect![[r#"
+        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261122/abababababababababababababababab-3-1-3.parquet
+        [('3', 1795343633419)]
+        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795343633419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': 'abababababababababababababababab/3/1/3', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
+        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261123/abababababababababababababababab-3-1-1.parquet
+        [('2', 1795430028419), ('1', 1795430033419), ('4', 1795430033500)]
+        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795430028419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': 'abababababababababababababababab/3/1/2', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
+    "#]].assert_eq(&text);
+}
+
+#[tokio::test]
+async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
+    let Some(aws) = Aws::start(free_port()).await else { return };
+    let (sns, sqs) = (aws.client("sns"), aws.client("sqs"));
+    let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
+    query(&sns, "CreateTopic&Name=topic").await;
+    for priority in ["Warning", "Critical"] {
+        sqs.call("AmazonSQS.CreateQueue", &json!({"QueueName": priority})).await.unwrap();
+        let policy =
+            json!({"priority": [priority], "user.loginuid": [{"numeric": ["=", 1000]}], "proc.aname.2": ["sh"]});
+        let queue = format!("arn:aws:sqs:eu-central-1:123456789012:{priority}");
+        let [topic, queue, policy] = [arn, &queue, &policy.to_string()].map(percent_encode);
+        let policy = format!("Attributes.entry.1.key=FilterPolicy&Attributes.entry.1.value={policy}");
+        query(&sns, &format!("Subscribe&TopicArn={topic}&Protocol=sqs&Endpoint={queue}&{policy}")).await;
+    }
+    let mut alert = examples::archived(1);
+    let fields = [("proc.aname[2]", "sh"), ("a b", "c"), ("aws.region", "d"), ("empty", ""), ("control", "\x1b")];
+    let fields = fields.map(|(name, value)| (name.into(), tiercel_alert::FieldValue::Text(value.into())));
+    Arc::make_mut(&mut alert.alert).fields.extend(fields);
+    let archive = aws.archive("sns", json!({"topic_arn": arn, "format": "text"}));
+    assert_eq!(archive.store(std::slice::from_ref(&alert)).await.unwrap(), []);
+    let read = async |name| aws.read_queue(&format!("{}/123456789012/{name}", aws.url())).await;
+    assert_eq!(read("Critical").await, [""; 0]);
+    let message: Value = serde_json::from_str(&read("Warning").await[0]).unwrap();
+    assert_eq!(message["Message"], *alert.alert.output);
+    let names: Vec<_> = message["MessageAttributes"].as_object().unwrap().keys().cloned().collect();
+    expect![[""]].assert_eq(&names.join(" "));
+}
+
+#[actix_web::test]
+async fn function_gets_one_alert_or_an_array() {
+    for (more, expected) in [(&[][..], &["[{\"uuid\""][..]), (&["batch_size: 1"], &["{\"uuid\":"; 2])] {
+        let bodies = Arc::new(std::sync::Mutex::new(Vec::new()));
+        let keep = bodies.clone();
+        let url = testing::serve(0, move |_, body| {
+            keep.lock().unwrap().push(body[..8].to_owned());
+            HttpResponse::Ok().finish()
+        });
+        let kind = crate::registry::kinds().find(|kind| kind.name() == "lambda").unwrap();
+        let (_secrets, receivers) = testing::from_example(kind, &url, more);
+        testing::store(&**receivers.archive("test").unwrap(), [1, 2]).await.unwrap();
+        assert_eq!(*bodies.lock().unwrap(), expected);
+    }
+}
+
+/// The signers of AWS for MSK presign the URL with botocore in the same way.
+#[cfg(feature = "kafka")]
+#[tokio::test]
+async fn token_for_msk_has_the_signature_of_botocore() {
+    if !testing::command("python3").args(["-c", "import botocore"]).output().is_ok_and(|it| it.status.success()) {
+        return tiercel_skip::skip("botocore is not installed; `dev/setup.sh test` installs it");
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = a/b+c=\n")
+        .unwrap();
+    let options: super::MskOptions = serde_json::from_value(json!({"credentials_file": file.path()})).unwrap();
+    let token = options.source("b-1.alerts.a1b2c3.c2.kafka.eu-west-3.amazonaws.com").unwrap().get().await.unwrap();
+    let script = "
+import base64, sys
+from urllib.parse import parse_qs, urlsplit
+from botocore import auth, awsrequest, credentials
+url = urlsplit(base64.urlsafe_b64decode(sys.argv[1] + '==').decode())
+request = awsrequest.AWSRequest('GET', 'https://kafka.eu-west-3.amazonaws.com/', params={'Action': 'kafka-cluster:Connect'})
+signer = auth.SigV4QueryAuth(credentials.Credentials('id', 'key', 'a/b+c='), 'kafka-cluster', 'eu-west-3', expires=900)
+ours = parse_qs(url.query)
+request.context['timestamp'] = ours['X-Amz-Date'][0]
+signer._modify_request_before_signing(request)
+text = signer.string_to_sign(request, signer.canonical_request(request))
+signer._inject_signature_to_request(request, signer.signature(text, request))
+theirs = parse_qs(urlsplit(request.url).query)
+print(url.netloc, {key: value for key, value in ours.items() if theirs.get(key) != value}, theirs.keys() - ours.keys())";
+    assert_eq!(python(script, &token), "kafka.eu-west-3.amazonaws.com {'User-Agent': ['tiercel']} set()\n");
 }

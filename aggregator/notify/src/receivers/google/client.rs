@@ -20,7 +20,7 @@ use crate::receivers::cloud::{Environment, Ring};
 
 /// Server of the tokens of virtual machines and pods (https://cloud.google.com/compute/docs/metadata/overview). Requests
 /// to this address need no DNS and use no proxy.
-const METADATA_HOST: &str = "169.254.169.254";
+pub(super) const METADATA_HOST: &str = "169.254.169.254";
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub(super) struct GoogleOptions {
@@ -39,20 +39,22 @@ pub(super) struct GoogleClient {
 
 #[derive(Debug)]
 pub(super) struct TokenSource {
-    environment: Environment,
-    credentials_file: Option<PathBuf>,
+    pub(super) environment: Environment,
+    pub(super) credentials_file: Option<PathBuf>,
     cached: Mutex<Option<Token>>,
 }
 
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-enum CredentialsFile {
+pub(super) enum CredentialsFile {
     ServiceAccount {
         #[serde(flatten)]
         account: ServiceAccount,
         token_uri: String,
     },
-    ExternalAccount {},
+    ExternalAccount {
+        service_account_impersonation_url: Option<String>,
+    },
 }
 
 impl GoogleOptions {
@@ -117,7 +119,7 @@ impl TokenSource {
                     let provider = ServiceAccountTokenCredentialProvider::new(account);
                     environment.load(provider.with_token_uri(token_uri)?).await
                 }
-                CredentialsFile::ExternalAccount {} => {
+                CredentialsFile::ExternalAccount { .. } => {
                     environment.load(FileCredentialProvider::new(path.to_string_lossy())).await
                 }
             },
@@ -127,7 +129,7 @@ impl TokenSource {
 }
 
 impl CredentialsFile {
-    fn read(path: &Path) -> anyhow::Result<Self> {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let name = path.display();
         let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
         // The error of the parser could quote the key.
@@ -135,7 +137,7 @@ impl CredentialsFile {
         let file =
             file.with_context(|| format!("{name}: expected JSON of type service_account or external_account"))?;
         if let Self::ServiceAccount { account, .. } = &file {
-            let signed = Ring.rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
+            let signed = Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
             signed.with_context(|| name.to_string())?;
         }
         Ok(file)

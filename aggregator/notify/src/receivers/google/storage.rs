@@ -1,15 +1,20 @@
 //! Objects with compressed JSON lines.
 
+use std::num::NonZeroUsize;
+
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_config::TimeSpan;
 use tiercel_http_client::{HttpOptions, OptionError};
 
 use super::client::{GoogleClient, GoogleOptions};
-use crate::DeliveryError;
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, object};
+use crate::receivers::batches::{
+    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, object, object_batching,
+};
+use crate::{Batching, DeliveryError};
 
 /// Stores alerts as objects in Google Cloud Storage. Each object contains a batch as compressed JSON lines. The service
 /// account needs the role Storage Object User.
@@ -21,6 +26,10 @@ pub(crate) struct StorageConfig {
     /// Start of the names. They continue with date, hour and the ID of the first alert.
     #[serde(default)]
     prefix: String,
+    /// An object is written when it has this many alerts. Default: 10000.
+    batch_size: Option<NonZeroUsize>,
+    /// A smaller one is written when its first alert has waited for this time. Default: 30s.
+    batch_interval: Option<TimeSpan>,
     #[serde(flatten)]
     google: GoogleOptions,
 }
@@ -30,6 +39,7 @@ struct Bucket {
     client: GoogleClient,
     name: String,
     prefix: String,
+    batching: Batching,
 }
 
 impl ReceiverConfig for StorageConfig {
@@ -41,7 +51,8 @@ impl ReceiverConfig for StorageConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.google.client("https://storage.googleapis.com", http)?;
-        let bucket = Bucket { client, name: self.bucket, prefix: self.prefix };
+        let batching = object_batching((self.batch_size, self.batch_interval), OBJECT_INTERVAL_DEFAULT, context.mode)?;
+        let bucket = Bucket { client, name: self.bucket, prefix: self.prefix, batching };
         Ok(BatchReceiver::build(bucket, context.mode))
     }
 }
@@ -52,6 +63,10 @@ impl Service for Bucket {
 
     fn target(&self) -> String {
         format!("gs://{}", self.name)
+    }
+
+    fn batching(&self) -> Batching {
+        self.batching
     }
 
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {

@@ -49,7 +49,8 @@ fn serve_tokens(key_file: &Path) {
         let claims = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims["iss"], "alerts@project.iam.gserviceaccount.com");
-        let token = json!({"access_token": "token", "expires_in": 3600, "token_type": "Bearer"});
+        let id_token = claims["target_audience"].as_str().map(|audience| format!("for-{audience}"));
+        let token = json!({"access_token": "token", "id_token": id_token, "expires_in": 3600, "token_type": "Bearer"});
         HttpResponse::Ok().json(token)
     });
     let account = json!({
@@ -208,4 +209,45 @@ async fn topic_gets_each_alert_once_with_server() {
     messages.sort();
     let expected = alerts.each_ref().map(|alert| (alert.alert_id.to_string(), alert.to_json()));
     assert_eq!(messages, expected);
+}
+
+/// The requests are those of https://google.aip.dev/auth/4116.
+#[actix_web::test]
+async fn id_token_is_from_a_key_a_workload_or_the_machine() {
+    if !tiercel_skip::has_program("openssl") {
+        return;
+    }
+    let url = testing::serve(0, |request, body| {
+        let header = |name| request.headers().get(name).map_or("", |value| value.to_str().unwrap());
+        let service = format!("http://{}/alerts", header("host"));
+        match (request.path(), header("authorization")) {
+            ("/alerts", token) if token == format!("Bearer for-{service}") => HttpResponse::Ok().finish(),
+            ("/v1/token", "") => HttpResponse::Ok().json(json!({"access_token": "federated", "expires_in": 3600})),
+            ("/v1/alerts:generateIdToken", "Bearer federated") => {
+                let audience = serde_json::from_str::<Value>(body).unwrap()["audience"].take();
+                HttpResponse::Ok().json(json!({"token": format!("for-{}", audience.as_str().unwrap())}))
+            }
+            ("/computeMetadata/v1/instance/service-accounts/default/identity", "") => {
+                HttpResponse::Ok().body(format!("{} {}", header("metadata-flavor"), request.query_string()))
+            }
+            _ => HttpResponse::Forbidden().finish(),
+        }
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let [key, workload] = ["account.json", "workload.json"].map(|name| directory.path().join(name));
+    serve_tokens(&key);
+    let account = json!({
+        "type": "external_account", "token_url": format!("{url}/v1/token"), "credential_source": {"file": "/proc/self/comm"},
+        "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/pool/providers/cluster",
+        "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
+        "service_account_impersonation_url": format!("{url}/v1/alerts:generateAccessToken"),
+    });
+    fs::write(&workload, account.to_string()).unwrap();
+    for file in [key, workload] {
+        let options = format!("url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}", file.display());
+        testing::store(&*testing::archive("webhook", &options), [1]).await.unwrap();
+    }
+    let machine = TokenSource::new(environment(&[("GCE_METADATA_HOST", url.trim_start_matches("http://"))]), None);
+    let tokens = super::IdTokenSource::new(machine.unwrap(), "https://a".to_owned());
+    assert_eq!(tokens.get().await.unwrap(), "Google audience=https%3A%2F%2Fa");
 }

@@ -1,14 +1,20 @@
 //! Options of `kafka`.
 
-use rskafka::client::partition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use rskafka::client::{OauthBearerCredentials, OauthCallback, SaslConfig, partition};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::OptionError;
 
-use super::send::Kafka;
+use super::send::{Kafka, Login};
 use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::broker::{BrokerArchive, BrokerOptions};
+use crate::receivers::aws::MskOptions;
+use crate::receivers::broker::{BrokerArchive, BrokerOptions, Brokers};
+use crate::receivers::oauth::OAuthOptions;
 
 /// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync replicas confirm them. If
 /// the user may read the topic and is its only producer, alerts are not produced again after a failure. Azure
@@ -26,9 +32,16 @@ pub(crate) struct KafkaConfig {
     /// `none` (default), `gzip` or `snappy`.
     #[serde(default)]
     compression: Compression,
-    /// `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// With `username`: `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`. Otherwise `OAUTHBEARER` or `AWS_MSK_IAM`.
+    sasl_mechanism: Option<SaslMechanism>,
+    /// For `OAUTHBEARER`: `token_url`, `client_id`, `client_secret_file`, and optionally `scopes` and `ca_file`.
+    oauth2: Option<OAuthOptions>,
+    /// For `OAUTHBEARER`, such as `logicalCluster` and `identityPoolId` of Confluent Cloud. Default: none.
     #[serde(default)]
-    sasl_mechanism: SaslMechanism,
+    sasl_extensions: BTreeMap<String, String>,
+    /// For `AWS_MSK_IAM`: `region`, `credentials_file`, `role_arn` and `external_id`, as for `s3`. Default: the region of the
+    /// first broker, and the credentials of the environment.
+    aws: Option<MskOptions>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
@@ -41,16 +54,19 @@ enum Compression {
     Snappy,
 }
 
-#[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(super) enum SaslMechanism {
-    #[default]
+enum SaslMechanism {
     #[serde(rename = "PLAIN")]
     Plain,
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    #[serde(rename = "OAUTHBEARER")]
+    OAuthBearer,
+    #[serde(rename = "AWS_MSK_IAM")]
+    AwsMskIam,
 }
 
 impl ReceiverConfig for KafkaConfig {
@@ -59,19 +75,62 @@ impl ReceiverConfig for KafkaConfig {
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = BrokerOptions;
 
-    fn build(self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
+    fn build(mut self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let key = self.key.as_deref().unwrap_or("{{ tiercel.alert_id }}");
         let key = Template::alert(key).map_err(|reason| OptionError { key: "key", reason })?;
+        let brokers = options.brokers("brokers", &self.brokers)?;
         let kafka = Kafka {
-            brokers: options.brokers("brokers", &self.brokers)?,
+            login: self.login(&brokers)?,
+            brokers,
             topic: self.topic.unwrap_or_else(|| "falco".to_owned()),
             compression: match self.compression {
                 Compression::None => partition::Compression::NoCompression,
                 Compression::Gzip => partition::Compression::Gzip,
                 Compression::Snappy => partition::Compression::Snappy,
             },
-            sasl_mechanism: self.sasl_mechanism,
         };
         Ok(BrokerArchive::build(kafka, key))
     }
+}
+
+impl KafkaConfig {
+    fn login(&mut self, brokers: &Brokers) -> Result<Login, OptionError> {
+        use SaslMechanism::{AwsMskIam, OAuthBearer, Plain, ScramSha256, ScramSha512};
+        let requires = |key, what: &str| Err(OptionError { key, reason: format!("requires {what}") });
+        let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions).into_iter().collect();
+        if !bearer_kvs.is_empty() && self.oauth2.is_none() {
+            return requires("sasl_extensions", "`oauth2`");
+        }
+        let token = |callback| Login::Token(OauthBearerCredentials { callback, authz_id: None, bearer_kvs });
+        match (self.sasl_mechanism, brokers.has_login(), self.oauth2.take(), self.aws.take()) {
+            (None, _, None, None) | (Some(Plain), true, None, None) => Ok(Login::Password(SaslConfig::Plain)),
+            (Some(ScramSha256), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha256)),
+            (Some(ScramSha512), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha512)),
+            (Some(OAuthBearer), false, Some(oauth), None) => {
+                Ok(token(callback(oauth.source()?, |source| Box::pin(source.get()))))
+            }
+            (Some(AwsMskIam), false, None, aws) => {
+                let source = aws.unwrap_or_default().source(&brokers.addresses[0].host)?;
+                Ok(token(callback(source, |source| Box::pin(source.get()))))
+            }
+            (None, _, Some(_), _) => requires("oauth2", "`sasl_mechanism: OAUTHBEARER`"),
+            (None, _, None, Some(_)) => requires("aws", "`sasl_mechanism: AWS_MSK_IAM`"),
+            (Some(OAuthBearer), ..) => requires("sasl_mechanism", "`oauth2`, and neither `username` nor `aws`"),
+            (Some(AwsMskIam), ..) => requires("sasl_mechanism", "neither `username` nor `oauth2`"),
+            (Some(Plain | ScramSha256 | ScramSha512), ..) => {
+                requires("sasl_mechanism", "`username`, and neither `oauth2` nor `aws`")
+            }
+        }
+    }
+}
+
+fn callback<S: Send + Sync + 'static>(
+    source: S,
+    get: fn(&S) -> BoxFuture<'_, anyhow::Result<String>>,
+) -> OauthCallback {
+    let source = Arc::new(source);
+    Arc::new(move || {
+        let source = source.clone();
+        Box::pin(async move { get(&source).await.map_err(|error| format!("{error:#}").into()) })
+    })
 }

@@ -9,10 +9,9 @@ use rskafka::BackoffConfig;
 use rskafka::chrono::DateTime;
 use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{Compression, OffsetAt, PartitionClient, UnknownTopicHandling};
-use rskafka::client::{ClientBuilder, Credentials, SaslConfig};
+use rskafka::client::{ClientBuilder, Credentials, OauthBearerCredentials, SaslConfig};
 use rskafka::record::Record;
 
-use super::config::SaslMechanism;
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, Message};
 
@@ -28,7 +27,13 @@ pub(super) struct Kafka {
     pub(super) brokers: Brokers,
     pub(super) topic: String,
     pub(super) compression: Compression,
-    pub(super) sasl_mechanism: SaslMechanism,
+    pub(super) login: Login,
+}
+
+pub(super) enum Login {
+    /// The mechanism, if the brokers have a user name.
+    Password(fn(Credentials) -> SaslConfig),
+    Token(OauthBearerCredentials),
 }
 
 /// Connections to all partitions of the topic.
@@ -53,13 +58,12 @@ impl Broker for Kafka {
         if let Some(tls) = &self.brokers.tls {
             builder = builder.tls_config(tls.clone());
         }
-        if let Some((username, password)) = self.brokers.credentials()? {
-            let credentials = Credentials::new(username, password);
-            builder = builder.sasl_config(match self.sasl_mechanism {
-                SaslMechanism::Plain => SaslConfig::Plain(credentials),
-                SaslMechanism::ScramSha256 => SaslConfig::ScramSha256(credentials),
-                SaslMechanism::ScramSha512 => SaslConfig::ScramSha512(credentials),
-            });
+        match (&self.login, self.brokers.credentials()?) {
+            (Login::Token(token), _) => builder = builder.sasl_config(SaslConfig::Oauthbearer(token.clone())),
+            (Login::Password(mechanism), Some((username, password))) => {
+                builder = builder.sasl_config(mechanism(Credentials::new(username, password)));
+            }
+            (Login::Password(_), None) => {}
         }
         let client = builder.build().await?;
         let mut topics = client.list_topics().await?.into_iter();

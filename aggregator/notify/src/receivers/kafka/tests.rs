@@ -95,8 +95,8 @@ async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let responses: [&[u8]; 3] = [
         // ApiVersions: version 1 of SaslHandshake (17) and version 0 of SaslAuthenticate (36).
         &[0, 0, 3, 0, 17, 0, 1, 0, 1, 0, 0, 36, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
-        // SaslHandshake: one mechanism.
-        b"\0\0\0\0\0\x01\0\x0dSCRAM-SHA-512",
+        // SaslHandshake: two mechanisms.
+        b"\0\0\0\0\0\x02\0\x0dSCRAM-SHA-512\0\x0bOAUTHBEARER",
         // SaslAuthenticate: SASL_AUTHENTICATION_FAILED.
         &[0, 58, 255, 255, 0, 0, 0, 0],
     ];
@@ -125,4 +125,28 @@ async fn wrong_credentials_are_reported() {
     let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
     assert!(error.contains("SaslAuthenticationFailed"), "{error}");
     assert!(String::from_utf8_lossy(&login.await.unwrap()).contains("n=tiercel,r="));
+}
+
+#[actix_web::test]
+async fn token_is_sent_as_in_rfc_7628() {
+    let directory = tempfile::tempdir().unwrap();
+    let oauth = crate::testing::serve_oauth(directory.path());
+    let credentials = directory.path().join("credentials");
+    std::fs::write(&credentials, "[default]\naws_access_key_id = id\naws_secret_access_key = key\n").unwrap();
+    let aws = format!("AWS_MSK_IAM, aws: {{region: eu-west-3, credentials_file: {}}}", credentials.display());
+    let oauth = format!("OAUTHBEARER, oauth2: {oauth}, sasl_extensions: {{logicalCluster: a}}");
+    // The second token is a URL in Base64.
+    let expected = [
+        "n,,\x01logicalCluster=a\x01auth=Bearer client_credentials-send-0\x01\x01",
+        "auth=Bearer aHR0cHM6Ly9rYWZrYS5l",
+    ];
+    for (options, expected) in [oauth, aws].into_iter().zip(expected) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = format!("brokers: ['{}'], sasl_mechanism: {options}", listener.local_addr().unwrap());
+        let login = tokio::spawn(reject_login(listener));
+        let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
+        assert!(error.contains("SaslAuthenticationFailed"), "{error}");
+        let message = String::from_utf8_lossy(&login.await.unwrap()).into_owned();
+        assert!(message.contains(expected), "{message:?}");
+    }
 }

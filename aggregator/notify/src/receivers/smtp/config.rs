@@ -9,10 +9,11 @@ use tiercel_http_client::{OptionError, TlsOptions};
 
 use super::mail::{DEFAULT_SUBJECT, MailTemplates};
 use super::send::SmtpNotifier;
-use super::session::Credentials;
+use super::session::{Credentials, Secret, read_password};
 use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
+use crate::receivers::oauth::OAuthOptions;
 
 /// The port where TLS starts without STARTTLS (RFC 8314).
 const SUBMISSIONS_PORT: u16 = 465;
@@ -33,6 +34,9 @@ pub(crate) struct SmtpConfig {
     pub(super) auth_username: Option<String>,
     /// File that contains the password. It is read again for each connection.
     pub(super) auth_password_file: Option<PathBuf>,
+    /// Logs in with XOAUTH2 instead of a password, as Microsoft 365 requires: `token_url`, `client_id`, `client_secret_file`,
+    /// and optionally `scopes`, `refresh_token_file` and `ca_file`.
+    pub(super) oauth2: Option<OAuthOptions>,
     /// How connections are encrypted. Default: `implicit` for port 465, `starttls` for other ports.
     pub(super) tls: Option<Encryption>,
     /// Template for the subject. Default: priority, rule and host, which are the same for all notifications of a finding, so
@@ -69,26 +73,9 @@ impl SmtpConfig {
         let default = if server.port == SUBMISSIONS_PORT { Encryption::Implicit } else { Encryption::Starttls };
         let encryption = self.tls.unwrap_or(default);
         let server = server.with_tls(tls, encryption != Encryption::None)?;
-        let credentials = match (self.auth_username, self.auth_password_file) {
-            (None, None) => None,
-            (Some(_), Some(_)) if encryption == Encryption::None => {
-                return Err(OptionError {
-                    key: "tls",
-                    reason: "a password requires `starttls` or `implicit`".to_owned(),
-                });
-            }
-            (Some(username), Some(password_file)) => Some(Credentials { username, password_file }),
-            (Some(_), None) => {
-                return Err(OptionError { key: "auth_username", reason: "requires `auth_password_file`".to_owned() });
-            }
-            (None, Some(_)) => {
-                return Err(OptionError { key: "auth_password_file", reason: "requires `auth_username`".to_owned() });
-            }
-        };
-        if let Some(credentials) = &credentials {
-            credentials
-                .password()
-                .map_err(|error| OptionError { key: "auth_password_file", reason: format!("{error:#}") })?;
+        let credentials = credentials(self.auth_username, self.auth_password_file, self.oauth2)?;
+        if credentials.is_some() && encryption == Encryption::None {
+            return Err(OptionError { key: "tls", reason: "a password requires `starttls` or `implicit`".to_owned() });
         }
         if self.hello.as_ref().is_some_and(|name| name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()))
         {
@@ -108,6 +95,28 @@ impl SmtpConfig {
         };
         Ok(SmtpNotifier { server, hello: self.hello, encryption, credentials, templates })
     }
+}
+
+fn credentials(
+    username: Option<String>,
+    password_file: Option<PathBuf>,
+    oauth: Option<OAuthOptions>,
+) -> Result<Option<Credentials>, OptionError> {
+    let (key, reason) = match (username, password_file, oauth) {
+        (None, None, None) => return Ok(None),
+        (Some(username), Some(path), None) => match read_password(&path) {
+            Ok(_) => return Ok(Some(Credentials { username, secret: Secret::PasswordFile(path) })),
+            Err(error) => ("auth_password_file", format!("{error:#}")),
+        },
+        (Some(username), None, Some(oauth)) => {
+            return Ok(Some(Credentials { username, secret: Secret::Token(oauth.source()?.into()) }));
+        }
+        (_, Some(_), Some(_)) => ("oauth2", "`auth_password_file` is set too".to_owned()),
+        (Some(_), None, None) => ("auth_username", "requires `auth_password_file` or `oauth2`".to_owned()),
+        (None, Some(_), None) => ("auth_password_file", "requires `auth_username`".to_owned()),
+        (None, None, Some(_)) => ("oauth2", "requires `auth_username`".to_owned()),
+    };
+    Err(OptionError { key, reason })
 }
 
 /// Addresses with other characters need SMTPUTF8, which many servers do not support.

@@ -24,6 +24,13 @@ class Handler:
             envelope.rcpt_tos.append(address)
         return reply or "250 OK"
 
+    async def auth_XOAUTH2(self, server, arguments):
+        response = await server.challenge_auth("")
+        (folder / "xoauth2").write_bytes(response)
+        if b"expired" in response:
+            await server.challenge_auth('{"status": "400"}')
+        return AuthResult(success=b"expired" not in response, handled=False)
+
     async def handle_DATA(self, server, session, envelope):
         if b"TOO LARGE" in envelope.content:
             return "552 5.3.4 message too large"

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use base64::Engine as _;
@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 
 use crate::receivers::endpoint::Connection;
+use crate::receivers::oauth::OAuthTokenSource;
 
 /// Largest reply. RFC 5321 limits a line to 512 bytes, and servers announce about 15 extensions.
 const REPLY_BYTES_MAX: u64 = 16 * 1024;
@@ -20,17 +21,21 @@ const REPLY_BYTES_MAX: u64 = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Credentials {
     pub(super) username: String,
-    pub(super) password_file: PathBuf,
+    pub(super) secret: Secret,
 }
 
-impl Credentials {
-    pub(super) fn password(&self) -> anyhow::Result<String> {
-        let path = self.password_file.display();
-        let text = fs::read_to_string(&self.password_file).with_context(|| format!("failed to read {path}"))?;
-        let password = text.trim_end_matches(['\r', '\n']);
-        ensure!(!password.is_empty(), "{path} is empty");
-        Ok(password.to_owned())
-    }
+#[derive(Debug)]
+pub(super) enum Secret {
+    PasswordFile(PathBuf),
+    Token(Box<OAuthTokenSource>),
+}
+
+pub(super) fn read_password(file: &Path) -> anyhow::Result<String> {
+    let path = file.display();
+    let text = fs::read_to_string(file).with_context(|| format!("failed to read {path}"))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    ensure!(!password.is_empty(), "{path} is empty");
+    Ok(password.to_owned())
 }
 
 /// A connection to a server that has sent its greeting.
@@ -68,9 +73,11 @@ impl<S: Connection> Session<S> {
     /// Introduces the client and authenticates it.
     pub(super) async fn log_in(&mut self, hello: &str, credentials: Option<&Credentials>) -> anyhow::Result<()> {
         let extensions = self.command(hello).await?.expect("EHLO")?;
-        let Some(credentials) = credentials else { return Ok(()) };
-        let username = &credentials.username;
-        let password = credentials.password()?;
+        let Some(Credentials { username, secret }) = credentials else { return Ok(()) };
+        let password = match secret {
+            Secret::PasswordFile(path) => read_password(path)?,
+            Secret::Token(source) => return self.log_in_with_token(username, &source.get().await?).await,
+        };
         let mechanisms = extensions.lines.iter().find(|line| line.starts_with("AUTH"));
         let supports = |name| mechanisms.is_some_and(|line| line.split([' ', '=']).any(|mechanism| mechanism == name));
         let reply = if supports("LOGIN") && !supports("PLAIN") {
@@ -81,6 +88,19 @@ impl<S: Connection> Session<S> {
             self.command(&format!("AUTH PLAIN {}", STANDARD.encode(format!("\0{username}\0{password}")))).await?
         };
         reply.expect("user name or password").map(drop)
+    }
+
+    /// https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
+    async fn log_in_with_token(&mut self, username: &str, token: &str) -> anyhow::Result<()> {
+        let response = STANDARD.encode(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
+        // Tokens are longer than a command may be.
+        self.command("AUTH XOAUTH2").await?.expect("AUTH XOAUTH2")?;
+        let mut reply = self.command(&response).await?;
+        // A challenge announces the rejection.
+        if reply.code == 334 {
+            reply = self.command("").await?;
+        }
+        reply.expect("user name or token").map(drop)
     }
 
     pub(super) async fn command(&mut self, command: &str) -> io::Result<Reply> {

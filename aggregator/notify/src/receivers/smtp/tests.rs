@@ -261,3 +261,31 @@ fn html_contains_the_message() {
         }
     }
 }
+
+#[actix_web::test]
+async fn token_is_kept_and_renewed_with_server() {
+    let (directory, port) = (directory(), free_port());
+    let Some(_server) = start(directory.path(), port, "starttls") else { return };
+    let tls = TlsOptions { ca_file: Some(directory.path().join("server.crt")), ..TlsOptions::default() };
+    let notifier = |oauth: &serde_json::Value| {
+        let oauth2 = Some(serde_json::from_value(oauth.clone()).unwrap());
+        let config =
+            SmtpConfig { auth_username: Some("ada".to_owned()), oauth2, tls: None, ..config(port, &["a@b.org"]) };
+        config.notifier(&tls, LINK).unwrap()
+    };
+    let login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
+    let mut oauth = crate::testing::serve_oauth(directory.path());
+    let application = notifier(&oauth);
+    for _ in 0..2 {
+        application.deliver(&examples::finding()).await.unwrap();
+        assert_eq!(login(), "user=ada\x01auth=Bearer client_credentials-send-0\x01\x01");
+    }
+    let refresh_token = directory.path().join("refresh-token");
+    fs::write(&refresh_token, "expired").unwrap();
+    oauth["refresh_token_file"] = refresh_token.to_str().into();
+    let error = async || notifier(&oauth).deliver(&examples::finding()).await.unwrap_err().to_string();
+    assert!(error().await.starts_with("the server rejected user name or token: 535"), "{}", error().await);
+    assert!(login().contains("Bearer refresh_tokenexpired-send-"), "{}", login());
+    fs::write(directory.path().join("client-secret"), "wrong").unwrap();
+    assert!(error().await.contains("401 Unauthorized: {\"error\":\"invalid_client\"}"), "{}", error().await);
+}

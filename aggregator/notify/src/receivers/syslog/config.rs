@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{OptionError, TlsOptions};
 
-use super::message::{Facility, Format};
+use super::message::{Facility, Format, Layout};
 use super::send::{Framing, Protocol, Syslog};
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
@@ -28,6 +28,8 @@ pub(crate) struct SyslogConfig {
     /// Default: `local0`. The severity is the priority of the alert.
     #[serde(default)]
     facility: Facility,
+    /// APP-NAME, which servers also call tag or program name. Default: `tiercel`.
+    app_name: Option<String>,
 }
 
 impl ReceiverConfig for SyslogConfig {
@@ -37,12 +39,17 @@ impl ReceiverConfig for SyslogConfig {
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, tls: TlsOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let Self { address, protocol, framing, format, facility } = self;
+        let Self { address, protocol, framing, format, facility, app_name } = self;
+        let app_name = app_name.unwrap_or_else(|| "tiercel".to_owned());
+        if !(1..=48).contains(&app_name.len()) || !app_name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(OptionError { key: "app_name", reason: "expected one word of at most 48 letters".to_owned() });
+        }
         if protocol == Protocol::Udp && framing.is_some() {
             return Err(OptionError { key: "framing", reason: "has no effect with UDP; remove it".to_owned() });
         }
         let server = Endpoint::parse("address", &address)?.with_tls(&tls, protocol == Protocol::Tls)?;
-        let syslog = Syslog { server, protocol, framing: framing.unwrap_or(Framing::OctetCounting), format, facility };
+        let framing = framing.unwrap_or(Framing::OctetCounting);
+        let syslog = Syslog { server, protocol, framing, layout: Layout { facility, app_name, format } };
         Ok(match context.mode {
             Mode::Archive => BuiltReceiver::Archive(Arc::new(syslog)),
             Mode::Notify => BuiltReceiver::Notifier(Box::new(syslog)),

@@ -42,15 +42,24 @@ pub(super) enum Facility {
     Local7 = 23,
 }
 
-/// Renders a message. `id` identifies the alert or notification, and `json` is its document.
-pub(super) fn render(facility: Facility, format: Format, alert: &Alert, id: &str, json: String) -> String {
-    let priority = facility as u8 * 8 + alert.priority.number();
-    let content = match format {
-        Format::Json => json,
-        Format::Cef => cef::render(alert, id),
-    };
-    let time = rfc3339(UnixMillis(alert.time.0 / 1_000_000));
-    format!("<{priority}>1 {time} {} tiercel - - - {content}", hostname(&alert.hostname))
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub(super) facility: Facility,
+    pub(super) app_name: String,
+    pub(super) format: Format,
+}
+
+impl Layout {
+    /// Renders a message. `id` identifies the alert or notification, and `json` is its document.
+    pub(super) fn render(&self, alert: &Alert, id: &str, json: String) -> String {
+        let priority = self.facility as u8 * 8 + alert.priority.number();
+        let content = match self.format {
+            Format::Json => json,
+            Format::Cef => cef::render(alert, id),
+        };
+        let time = rfc3339(UnixMillis(alert.time.0 / 1_000_000));
+        format!("<{priority}>1 {time} {} {} - - - {content}", hostname(&alert.hostname), self.app_name)
+    }
 }
 
 /// The host as it reported itself. Other characters would begin another field.

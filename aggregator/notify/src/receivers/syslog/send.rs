@@ -10,7 +10,7 @@ use tiercel_alert::Text;
 use tiercel_state::{ArchiveAlert, Notification};
 use tokio::io::AsyncWriteExt;
 
-use super::message::{Facility, Format, render};
+use super::message::Layout;
 use crate::message::document;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
@@ -51,8 +51,7 @@ pub(super) struct Syslog {
     pub(super) server: Endpoint,
     pub(super) protocol: Protocol,
     pub(super) framing: Framing,
-    pub(super) format: Format,
-    pub(super) facility: Facility,
+    pub(super) layout: Layout,
 }
 
 impl Syslog {
@@ -110,7 +109,7 @@ impl Notifier for Syslog {
         Box::pin(async {
             let alert = document::as_alert(notification);
             let id = notification.key.to_string();
-            let message = render(self.facility, self.format, &alert, &id, document::render(notification));
+            let message = self.layout.render(&alert, &id, document::render(notification));
             if self.is_too_long(&message) {
                 return Err(DeliveryError::Permanent { source: anyhow::Error::msg(TOO_LONG) });
             }
@@ -127,7 +126,7 @@ impl Archive for Syslog {
             for alert in alerts {
                 let alert_id = alert.alert_id.to_string();
                 let json = alert.to_json();
-                let message = render(self.facility, self.format, &alert.alert, &alert_id, json);
+                let message = self.layout.render(&alert.alert, &alert_id, json);
                 if self.is_too_long(&message) {
                     rejected.push(RejectedAlert { alert_id, reason: TOO_LONG.to_owned() });
                 } else {

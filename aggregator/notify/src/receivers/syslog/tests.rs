@@ -10,7 +10,7 @@ use tiercel_alert::{Alert, FieldValue};
 use tiercel_http_client::TlsOptions;
 use tiercel_state::ArchiveAlert;
 
-use super::message::{Facility, Format, render};
+use super::message::{Facility, Format, Layout};
 use super::send::{Protocol, Syslog};
 use crate::receivers::endpoint::Endpoint;
 use crate::testing::{Server, certify, free_port};
@@ -57,8 +57,7 @@ fn syslog(directory: &TempDir, port: u16, protocol: Protocol) -> Syslog {
         server,
         protocol,
         framing: super::send::Framing::OctetCounting,
-        format: Format::Json,
-        facility: Facility::Local0,
+        layout: Layout { facility: Facility::Local0, app_name: "tiercel".to_owned(), format: Format::Json },
     }
 }
 
@@ -124,12 +123,17 @@ fn texts_cannot_add_fields() {
         ],
         ..(*alert).clone()
     };
-    let json = render(Facility::Authpriv, Format::Json, &alert, "id", "{}".to_owned());
-    let cef = render(Facility::Local7, Format::Cef, &alert, "id", String::new())
+    let json = Layout { facility: Facility::Authpriv, app_name: "tiercel".to_owned(), format: Format::Json }.render(
+        &alert,
+        "id",
+        "{}".to_owned(),
+    );
+    let cef = Layout { facility: Facility::Local7, app_name: "Falco".to_owned(), format: Format::Cef }
+        .render(&alert, "id", String::new())
         .replace(env!("CARGO_PKG_VERSION"), "VERSION");
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
-        <188>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));
+        <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));
 }
 
 #[tokio::test]

@@ -3,20 +3,21 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
-use tiercel_http_client::HttpClient;
-use tiercel_http_client::header::CONTENT_TYPE;
-use uuid::Uuid;
 
+use super::destination::Destination;
 use super::message::{Request, Signer};
 use crate::DeliveryError;
-use crate::receivers::batches::{Item, ItemError, Service};
+use crate::message::{Template, parse};
+use crate::receivers::batches::{Item, ItemError, Service, documents, uuid};
 
 #[derive(Debug)]
-pub(super) struct AlertWebhook {
-    pub(super) client: HttpClient,
-    pub(super) signer: Option<Signer>,
+pub(crate) struct AlertWebhook {
+    pub(crate) destination: Destination,
+    pub(crate) signer: Option<Signer>,
+    /// Replaces the document of each alert.
+    pub(crate) body: Option<Template>,
     /// Alerts in one request. With more than one, the body is always an array.
-    pub(super) batch_size: usize,
+    pub(crate) batch_size: usize,
 }
 
 impl Service for AlertWebhook {
@@ -26,7 +27,7 @@ impl Service for AlertWebhook {
     const GETS_EARLIER_ALERTS: bool = false;
 
     fn target(&self) -> String {
-        self.client.target()
+        self.destination.client.target()
     }
 
     fn items_max(&self) -> usize {
@@ -35,21 +36,18 @@ impl Service for AlertWebhook {
 
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            // Consumers of falcosidekick expect this key.
-            let document = |item: &Item| item.json.replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&item.id)), 1);
-            let documents = items.iter().map(document).collect::<Vec<_>>().join(",");
-            let body = if self.batch_size > 1 { format!("[{documents}]") } else { documents };
+            let render = |item: &Item| match &self.body {
+                Some(body) => body.render(&parse(&item.json)),
+                None => Ok(item.json_with_uuid()),
+            };
+            let bodies = items.iter().map(render).collect::<Result<Vec<_>, _>>();
+            let bodies = bodies.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
+            let body = documents(&bodies, self.batch_size);
             let id = uuid(&items.iter().map(|item| &*item.id).collect::<Vec<_>>().join(","));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let Request { headers, body } = Request::signed(&id.to_string(), body, self.signer.as_ref(), now);
-            let request = self.client.post().headers(headers).header(CONTENT_TYPE, "application/json");
-            self.client.send(request.body(body)).await?;
+            self.destination.send(self.destination.client.post().headers(headers).body(body)).await?.accepted()?;
             Ok(Vec::new())
         })
     }
-}
-
-/// The same for all attempts and members.
-fn uuid(ids: &str) -> Uuid {
-    Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
 }

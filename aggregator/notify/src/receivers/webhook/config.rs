@@ -1,6 +1,5 @@
 //! Options of `webhook`.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -10,11 +9,13 @@ use serde::Deserialize;
 use tiercel_http_client::{HttpOptions, OptionError};
 
 use super::archive::AlertWebhook;
+use super::destination::Destination;
 use super::message::{Body, Signer};
 use super::send::{Notifications, Webhook};
-use crate::message::{Markup, MessageTemplates, Template};
+use crate::message::{Globals, Markup, MessageTemplates, Template};
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::BatchReceiver;
+use crate::receivers::google::IdTokenOptions;
 
 /// Headers of every notification.
 const OWN_HEADERS: [&str; 6] =
@@ -29,7 +30,8 @@ pub(crate) struct WebhookConfig {
     /// old secret on two lines.
     pub(super) secret_file: Option<PathBuf>,
     /// Template for the JSON body, for example `{"text": {{ text }}}`. Default: the alert as Falco prints it, with an object
-    /// `tiercel`. The keys of this document are variables, and `title`, `text`, `fields`, `color`, `link` and `links`.
+    /// `tiercel`. The keys of this document are variables, and without `mode: archive` also `title`, `text`, `fields`, `color`,
+    /// `link`, `links`, `alert` (the document) and `alerts` (those of the findings of a group).
     pub(super) body: Option<String>,
     /// Template for the variable `title` of `body`.
     pub(super) title: Option<String>,
@@ -40,6 +42,8 @@ pub(crate) struct WebhookConfig {
     pub(super) markup: Option<Markup>,
     /// With `mode: archive`: the most alerts in one request. Above 1, the body is an array. Default: 1.
     pub(super) batch_size: Option<NonZeroUsize>,
+    /// Sends an ID token of Google, as Cloud Run and Cloud Run functions require. Can have `audience` and `credentials_file`.
+    pub(super) google_id_token: Option<IdTokenOptions>,
 }
 
 impl ReceiverConfig for WebhookConfig {
@@ -52,12 +56,7 @@ impl ReceiverConfig for WebhookConfig {
         let without_effect = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
             Mode::Archive => {
-                vec![
-                    ("body", self.body.is_some()),
-                    ("title", self.title.is_some()),
-                    ("text", self.text.is_some()),
-                    ("markup", self.markup.is_some()),
-                ]
+                vec![("title", self.title.is_some()), ("text", self.text.is_some()), ("markup", self.markup.is_some())]
             }
         };
         if let Some((key, _)) = without_effect.into_iter().find(|(_, is_set)| *is_set) {
@@ -70,7 +69,9 @@ impl ReceiverConfig for WebhookConfig {
             return Ok(BuiltReceiver::Notifier(Box::new(self.notifier(&http, context.external_url)?)));
         }
         let batch_size = self.batch_size.map_or(1, NonZeroUsize::get);
-        let webhook = AlertWebhook { client: http.client(&OWN_HEADERS)?, signer: self.signer()?, batch_size };
+        let body = self.body.as_deref().map(|source| Template::archive_one(source, &Globals::default()));
+        let body = body.transpose().map_err(|reason| OptionError { key: "body", reason })?;
+        let webhook = AlertWebhook { destination: self.destination(&http)?, signer: self.signer()?, body, batch_size };
         Ok(BatchReceiver::build(webhook, context.mode))
     }
 }
@@ -81,11 +82,16 @@ impl WebhookConfig {
         http: &HttpOptions,
         external_url: Option<&str>,
     ) -> Result<Webhook<Notifications>, OptionError> {
-        let client = http.client(&OWN_HEADERS)?;
+        let destination = self.destination(http)?;
         let signer = self.signer()?;
-        let content_type = "application/json".to_owned();
         let body = Notifications { signer, body: self.body(external_url)?, updates: None, webhook_key: None };
-        Ok(Webhook { client, content_type, body })
+        Ok(Webhook { destination, body })
+    }
+
+    fn destination(&self, http: &HttpOptions) -> Result<Destination, OptionError> {
+        let client = http.client(&OWN_HEADERS)?;
+        let id_tokens = self.google_id_token.clone().map(|options| options.source(http)).transpose()?;
+        Ok(Destination { client, content_type: "application/json".to_owned(), id_tokens, error: None })
     }
 
     fn signer(&self) -> Result<Option<Signer>, OptionError> {
@@ -100,7 +106,7 @@ impl WebhookConfig {
         };
         let title = compile("title", self.title, &|source| Template::markup(source, markup))?;
         let text = compile("text", self.text, &|source| Template::markup(source, markup))?;
-        match compile("body", self.body, &|source| Template::json(source, &BTreeMap::new()))? {
+        match compile("body", self.body, &|source| Template::json(source, &Globals::default()))? {
             Some(body) => {
                 let texts = MessageTemplates { title, text, markup, external_url: external_url.map(str::to_owned) };
                 Ok(Body::Template { body, texts })

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::BoxFuture;
 use ring::hmac;
 use tiercel_alert::Text;
-use tiercel_http_client::header::CONTENT_TYPE;
-use tiercel_http_client::{HttpClient, RequestBuilder, Response};
+use tiercel_http_client::RequestBuilder;
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
+use super::destination::{Destination, Response};
 use super::message::{Body, Request, Signer};
 use super::updates::Updates;
 use crate::message::{Alerts, Template};
@@ -18,8 +18,7 @@ use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 /// Posts to one URL what `B` renders: notifications, or batches of alerts.
 #[derive(Debug)]
 pub(crate) struct Webhook<B> {
-    pub(crate) client: HttpClient,
-    pub(crate) content_type: String,
+    pub(crate) destination: Destination,
     pub(crate) body: B,
 }
 
@@ -34,11 +33,11 @@ pub(crate) struct Notifications {
 
 impl<B: fmt::Debug + Send + Sync> Receiver for Webhook<B> {
     fn target(&self) -> String {
-        self.client.target()
+        self.destination.client.target()
     }
 
     fn timeout(&self) -> Duration {
-        self.client.timeout()
+        self.destination.client.timeout()
     }
 }
 
@@ -47,28 +46,29 @@ impl Webhook<Notifications> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let Notifications { signer, body, .. } = &self.body;
         let Request { headers, body } = Request::new(notification, body.render(notification), signer.as_ref(), now);
-        let request = request.headers(headers).header(CONTENT_TYPE, &self.content_type);
-        Ok(self.client.send(request.body(body)).await?)
+        self.destination.send(request.headers(headers).body(body)).await
     }
 
     /// Changes the earlier message about the finding.
     async fn update(&self, updates: &Updates, notification: &Notification) -> Result<(), DeliveryError> {
-        let permanent = |reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) };
-        let url = updates.url(&self.client, notification).map_err(permanent)?;
+        let client = &self.destination.client;
+        let url = updates.url(client, notification);
+        let url = url.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
         let first = Notification { thread: None, ..notification.clone() };
-        let response = self.request(self.client.post_to(url), &first).await?;
-        updates.read(response).await.map(drop).map_err(permanent)
+        self.request(client.post_to(url), &first).await?.accepted().map(drop)
     }
 
     /// Sends a new message, in a thread if the notification has one, and returns its reference.
-    async fn create(&self, updates: &Updates, notification: &Notification) -> Result<Option<Text>, DeliveryError> {
+    async fn create(&self, notification: &Notification) -> Result<Option<Text>, DeliveryError> {
         let new = Notification { reference: None, ..notification.clone() };
-        let response = self.request(self.client.post(), &new).await?;
-        updates.read(response).await.map_err(|reason| match notification.thread {
-            // The first message of the thread was deleted.
-            Some(_) => DeliveryError::Permanent { source: anyhow::Error::msg(reason) },
-            None => DeliveryError::retryable(false, anyhow::Error::msg(reason)),
-        })
+        let response = match self.request(self.destination.client.post(), &new).await? {
+            // Otherwise the first message of the thread was deleted.
+            Response { error: Some(error), .. } if notification.thread.is_none() => {
+                return Err(DeliveryError::retryable(false, anyhow::Error::msg(error)));
+            }
+            response => response.accepted()?,
+        };
+        Ok(self.body.updates.as_ref().and_then(|updates| updates.reference(&response)))
     }
 }
 
@@ -76,7 +76,7 @@ impl Notifier for Webhook<Notifications> {
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
             let Some(updates) = &self.body.updates else {
-                return self.request(self.client.post(), notification).await.map(|_| None);
+                return self.create(&Notification { thread: None, ..notification.clone() }).await;
             };
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
@@ -84,7 +84,7 @@ impl Notifier for Webhook<Notifications> {
                     // The message was deleted, or is too old to be changed.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
                     Ok(()) if updates.has_reply(notification) => {
-                        return self.create(updates, notification).await.map(|_| notification.thread.clone());
+                        return self.create(notification).await.map(|_| notification.thread.clone());
                     }
                     result => return result.map(|()| notification.reference.clone()),
                 }
@@ -92,22 +92,18 @@ impl Notifier for Webhook<Notifications> {
                 return Ok(notification.reference.clone());
             }
             if updates.has_reply(notification) {
-                match self.create(updates, notification).await {
+                match self.create(notification).await {
                     Err(DeliveryError::Permanent { .. }) => {}
                     result => return result.map(|_| notification.thread.clone()),
                 }
             }
-            self.create(updates, &Notification { thread: None, ..notification.clone() }).await
+            self.create(&Notification { thread: None, ..notification.clone() }).await
         })
     }
 
     fn sends(&self, notification: &Notification) -> bool {
         let is_supported = self.body.updates.as_ref().is_some_and(|updates| updates.supports(notification));
         notification.event == NotificationEvent::Alert || (is_supported && notification.reference.is_some())
-    }
-
-    fn can_update(&self) -> bool {
-        self.body.updates.is_some()
     }
 
     fn webhook_key(&self) -> Option<&hmac::Key> {
@@ -121,7 +117,7 @@ impl Archive for Webhook<Template> {
         Box::pin(async {
             let body = self.body.render(&Alerts::new(alerts));
             let body = body.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
-            self.client.send(self.client.post().header(CONTENT_TYPE, &self.content_type).body(body)).await?;
+            self.destination.send(self.destination.client.post().body(body)).await?.accepted()?;
             Ok(Vec::new())
         })
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 use tiercel_alert::Text;
-use tiercel_http_client::{HttpClient, Response, Url, read_text};
+use tiercel_http_client::{HttpClient, Url};
 use tiercel_state::Notification;
 
 use crate::message::{Message, Template, event};
@@ -26,8 +26,6 @@ pub(crate) struct UpdateOptions {
     /// What identifies the message, with JSON pointers into the response to the first request.
     #[serde(default)]
     reference: BTreeMap<String, String>,
-    /// JSON pointer to the error in a response with status 200.
-    error: Option<String>,
     /// Whether messages have threads. What people have to notice is then a reply to the first message.
     #[serde(default)]
     threads: bool,
@@ -59,21 +57,14 @@ impl Updates {
         client.url_relative(&url).ok_or_else(|| format!("`{url}` is no relative URL"))
     }
 
-    /// Returns the reference to a new message, or the error in the response.
-    pub(super) async fn read(&self, response: Response) -> Result<Option<Text>, String> {
-        let UpdateOptions { reference, error, .. } = &self.options;
-        if reference.is_empty() {
-            return Ok(Some(Text::default()));
+    /// Returns the reference to a new message. If the response has none, as that of incoming webhooks, it cannot be updated.
+    pub(super) fn reference(&self, response: &Value) -> Option<Text> {
+        let pointers = &self.options.reference;
+        if pointers.is_empty() {
+            return Some(Text::default());
         }
-        // The message has arrived. If the response is not JSON, as that of incoming webhooks, it cannot be updated.
-        let response = read_text(response).await.unwrap_or_default();
-        let response: Value = serde_json::from_str(&response).unwrap_or_default();
-        if let Some(error) = error.as_ref().and_then(|pointer| response.pointer(pointer)) {
-            return Err(format!("the service responded with the error {error}"));
-        }
-        let values = reference.iter().map(|(name, pointer)| Some((name, response.pointer(pointer)?)));
-        let values: Option<BTreeMap<_, _>> = values.collect();
-        let values = values.and_then(|values| serde_json::to_string(&values).ok());
-        Ok(values.filter(|values| values.len() <= REFERENCE_BYTES_MAX).map(Into::into))
+        let values = pointers.iter().map(|(name, pointer)| Some((name, response.pointer(pointer)?)));
+        let values = serde_json::to_string(&values.collect::<Option<BTreeMap<_, _>>>()?).ok()?;
+        (values.len() <= REFERENCE_BYTES_MAX).then(|| values.into())
     }
 }

@@ -1,4 +1,4 @@
-//! Fields and tags that are added to each alert, such as the name of the cluster of the sender.
+//! Fields and tags that are added to each alert, such as the name of the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +20,13 @@ pub struct CustomData {
 }
 
 impl CustomData {
+    pub(super) fn is_empty(&self) -> bool {
+        self.fields.is_empty()
+            && self.templated_fields.is_empty()
+            && self.tags.is_empty()
+            && self.bracket_replacer.is_none()
+    }
+
     /// Replaces fields of the same name. Fields and tags stay sorted.
     pub(super) fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {

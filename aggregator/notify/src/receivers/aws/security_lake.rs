@@ -1,0 +1,93 @@
+//! Objects of a custom source of Security Lake (https://docs.aws.amazon.com/security-lake/latest/userguide/custom-sources.html).
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_config::TimeSpan;
+use tiercel_http_client::{HttpOptions, OptionError};
+use tiercel_state::{UnixMillis, rfc3339};
+
+use super::client::AwsOptions;
+use super::ocsf;
+use super::s3::Bucket;
+use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
+use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, object_batching};
+use crate::{Batching, DeliveryError};
+
+/// The shortest that AWS recommends.
+const INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
+
+/// Stores alerts in Amazon Security Lake, as Parquet. Create a custom source with the event class Detection Finding (2004)
+/// of OCSF; its page shows bucket, prefix, role and external ID.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SecurityLakeConfig {
+    /// Bucket.
+    bucket: String,
+    /// Start of the keys, such as `ext/tiercel`. They continue with region, account and day.
+    prefix: String,
+    /// The account whose alerts these are, or `external`.
+    account_id: String,
+    /// An object is written when it has this many alerts. Default: 10000.
+    batch_size: Option<NonZeroUsize>,
+    /// A smaller one is written when its first alert has waited for this time. Default: 5m.
+    batch_interval: Option<TimeSpan>,
+    #[serde(flatten)]
+    aws: AwsOptions,
+}
+
+#[derive(Debug)]
+struct Source {
+    bucket: Bucket,
+    /// The keys up to the day.
+    partition: String,
+    batching: Batching,
+}
+
+impl ReceiverConfig for SecurityLakeConfig {
+    const KIND: &'static str = "security_lake";
+    const EXAMPLE: &'static str = "bucket: aws-security-data-lake-eu-central-1-example\nprefix: ext/tiercel\naccount_id: \"123456789012\"\nregion: eu-central-1";
+    const MODES: &'static [Mode] = &[Mode::Archive];
+    type Shared = HttpOptions;
+
+    fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
+        let bucket = Bucket::new(&self.bucket, None, self.aws, http)?;
+        let prefix = self.prefix.trim_matches('/');
+        let partition = format!("{prefix}/region={}/accountId={}", bucket.client.region(), self.account_id);
+        let batching = object_batching((self.batch_size, self.batch_interval), INTERVAL_DEFAULT, context.mode)?;
+        Ok(BatchReceiver::build(Source { bucket, partition, batching }, context.mode))
+    }
+}
+
+impl Service for Source {
+    const BYTES_MAX: usize = 64 << 20;
+
+    fn target(&self) -> String {
+        self.bucket.target()
+    }
+
+    fn batching(&self) -> Batching {
+        self.batching
+    }
+
+    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+        Box::pin(async move {
+            let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
+            for item in items {
+                let day = rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()))[..10].replace('-', "");
+                days.entry(day).or_default().push(item);
+            }
+            for (day, mut items) in days {
+                let key = format!("{}/eventDay={day}/{}.parquet", self.partition, items[0].object_name());
+                items.sort_by_key(|item| ocsf::time(item));
+                let content = ocsf::parquet(&items).map_err(|error| DeliveryError::retryable(false, error))?;
+                self.bucket.put(&key, "application/vnd.apache.parquet", content).await?;
+            }
+            Ok(Vec::new())
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Access tokens of OAuth 2 (RFC 6749), for servers that do not use HTTP themselves.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow};
+use oauth2::basic::{BasicClient, BasicTokenResponse};
+use oauth2::{
+    AccessToken, AuthType, ClientId, ClientSecret, HttpRequest, HttpResponse, RefreshToken, RequestTokenError, Scope,
+    TokenResponse as _, TokenUrl,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_http_client::{HttpOptions, OptionError, read_secret};
+use tokio::sync::Mutex;
+
+use super::cloud::Environment;
+
+/// A token is replaced this long before it expires.
+const MARGIN: Duration = Duration::from_mins(2);
+
+/// A client of an identity provider, named as in Prometheus.
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OAuthOptions {
+    /// URL of the token endpoint.
+    token_url: String,
+    /// ID of the client.
+    client_id: String,
+    /// File with its secret.
+    client_secret_file: PathBuf,
+    /// Scopes to request. Default: none.
+    #[serde(default)]
+    scopes: Vec<String>,
+    /// File with the refresh token of a user, as Gmail requires. Default: the client acts as itself.
+    refresh_token_file: Option<PathBuf>,
+    /// PEM file with the CA of the provider. Default: those of the system.
+    ca_file: Option<PathBuf>,
+}
+
+#[derive(Debug)]
+pub(super) struct OAuthTokenSource {
+    options: OAuthOptions,
+    environment: Environment,
+    /// With the time until which it is used.
+    cached: Mutex<Option<(AccessToken, Instant)>>,
+}
+
+impl OAuthOptions {
+    /// Fails if a file cannot be read. They are read again for each token.
+    pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
+        let failed = |key| move |reason| OptionError { key, reason };
+        let http =
+            HttpOptions { url: Some(self.token_url.clone()), ca_file: self.ca_file.clone(), ..Default::default() };
+        http.url().map_err(|error| error.reason).map_err(failed("oauth2.token_url"))?;
+        http.client(&[]).map_err(|error| error.reason).map_err(failed("oauth2.ca_file"))?;
+        read_secret(&self.client_secret_file).map_err(failed("oauth2.client_secret_file"))?;
+        self.refresh_token_file.as_deref().map(read_secret).transpose().map_err(failed("oauth2.refresh_token_file"))?;
+        Ok(OAuthTokenSource { options: self, environment: Environment::of_receiver(&http), cached: Mutex::default() })
+    }
+}
+
+impl OAuthTokenSource {
+    pub(super) async fn get(&self) -> anyhow::Result<String> {
+        let mut cached = self.cached.lock().await;
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token.secret().clone());
+        }
+        // Providers support only one of both.
+        let response = match self.request(AuthType::BasicAuth).await {
+            Err(_) => self.request(AuthType::RequestBody).await,
+            response => response,
+        };
+        let response = response.context("failed to get an access token")?;
+        let kept = response.expires_in().unwrap_or_default().min(Duration::from_hours(1)).saturating_sub(MARGIN);
+        Ok(cached.insert((response.access_token().clone(), Instant::now() + kept)).0.secret().clone())
+    }
+
+    async fn request(&self, auth_type: AuthType) -> anyhow::Result<BasicTokenResponse> {
+        let OAuthOptions { token_url, client_id, client_secret_file, scopes, refresh_token_file, .. } = &self.options;
+        let client = BasicClient::new(ClientId::new(client_id.clone()))
+            .set_client_secret(ClientSecret::new(read_secret(client_secret_file).map_err(anyhow::Error::msg)?))
+            .set_token_uri(TokenUrl::new(token_url.clone())?)
+            .set_auth_type(auth_type);
+        let scopes = scopes.iter().cloned().map(Scope::new).collect::<Vec<_>>();
+        let environment = self.environment.clone();
+        let send = move |request: HttpRequest| {
+            let environment = environment.clone();
+            async move {
+                let response = environment.send(request.map(Into::into)).await.map_err(io::Error::other);
+                response.map(|text| HttpResponse::new(text.into_bytes()))
+            }
+        };
+        let response = match refresh_token_file.as_deref().map(read_secret).transpose().map_err(anyhow::Error::msg)? {
+            Some(token) => {
+                client.exchange_refresh_token(&RefreshToken::new(token)).add_scopes(scopes).request_async(&send).await
+            }
+            None => client.exchange_client_credentials().add_scopes(scopes).request_async(&send).await,
+        };
+        response.map_err(|error| match error {
+            RequestTokenError::Request(error) => anyhow!(error),
+            // The error of the parser could quote a token.
+            RequestTokenError::Parse(..) | RequestTokenError::ServerResponse(_) | RequestTokenError::Other(_) => {
+                anyhow!("the response contains none")
+            }
+        })
+    }
+}

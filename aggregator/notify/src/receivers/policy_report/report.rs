@@ -1,0 +1,72 @@
+//! The content of a report. Names, results and severities are those of falcosidekick.
+
+use serde_json::{Map, Value, json};
+use tiercel_alert::{Alert, Priority};
+
+use crate::receivers::batches::Item;
+
+/// etcd stores objects of up to 1.5 MiB.
+const RESULTS_BYTES_MAX: usize = 1_000_000;
+
+/// The property by which a later alert replaces the result of its finding.
+const FINGERPRINT: &str = "tiercel.fingerprint";
+
+/// Returns the namespace of an alert, if it is a valid name.
+pub(super) fn namespace(alert: &Alert) -> Option<String> {
+    let name = text(alert, "k8s.ns.name").or_else(|| text(alert, "ka.target.namespace"))?;
+    let is_valid = |part: &str| part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+    let is_label = name.len() <= 63 && !name.starts_with('-') && !name.ends_with('-') && name.split('-').all(is_valid);
+    is_label.then_some(name)
+}
+
+/// Adds the results of alerts to a report, and counts all results again.
+pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
+    let mut results = report["results"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    for item in items {
+        results.retain(|result| result["properties"][FINGERPRINT] != item.key);
+        results.push(result(item));
+    }
+    let mut bytes = 0;
+    let kept = results.iter().rev().take(results_max).take_while(|result| {
+        bytes += result.to_string().len();
+        bytes <= RESULTS_BYTES_MAX
+    });
+    results.drain(..results.len() - kept.count());
+    let count = |name| (name, results.iter().filter(|result| result["result"] == name).count());
+    report["summary"] = ["pass", "fail", "warn", "error", "skip"].into_iter().map(count).collect();
+    report["results"] = results.into();
+}
+
+fn result(item: &Item) -> Value {
+    let alert = &*item.alert;
+    let (result, severity) = match alert.priority {
+        Priority::Debug | Priority::Informational => ("skip", "info"),
+        Priority::Notice => ("skip", "low"),
+        Priority::Warning => ("warn", "medium"),
+        Priority::Error => ("fail", "high"),
+        Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
+    };
+    let fields = alert.fields.iter().filter_map(|(name, _)| Some((name.to_string(), text(alert, name)?.into())));
+    let mut properties: Map<String, Value> = fields.collect();
+    properties.insert("hostname".to_owned(), (*alert.hostname).into());
+    properties.insert(FINGERPRINT.to_owned(), item.key.as_str().into());
+    let pod = text(alert, "k8s.pod.name").zip(namespace(alert));
+    let pod =
+        pod.map(|(name, namespace)| json!({"apiVersion": "v1", "kind": "Pod", "name": name, "namespace": namespace}));
+    json!({
+        "source": "Falco",
+        "category": "SI - System and Information Integrity",
+        "policy": &*alert.source,
+        "rule": &*alert.rule,
+        "result": result,
+        "severity": severity,
+        "message": &*alert.output,
+        "timestamp": {"seconds": alert.time.0 / 1_000_000_000, "nanos": alert.time.0 % 1_000_000_000},
+        "properties": properties,
+        "resources": Vec::from_iter(pod),
+    })
+}
+
+fn text(alert: &Alert, field: &str) -> Option<String> {
+    Some(alert.field(field)?.texts().join(",")).filter(|text| !text.is_empty())
+}

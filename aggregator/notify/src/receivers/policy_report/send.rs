@@ -1,0 +1,93 @@
+//! Reads a report, adds alerts, and writes it back.
+
+use std::collections::BTreeMap;
+
+use anyhow::anyhow;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+use tiercel_http_client::{HttpClient, Method, RequestError, read_text};
+
+use super::report;
+use crate::receivers::batches::{Item, ItemError, Service, retryable};
+use crate::{Batching, DeliveryError};
+
+const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
+
+#[derive(Debug)]
+pub(super) struct Reports {
+    pub(super) client: HttpClient,
+    pub(super) results_max: usize,
+}
+
+impl Reports {
+    /// Returns false if the namespace does not exist, or is being deleted.
+    async fn add(&self, namespace: Option<&str>, items: &[&Item]) -> Result<bool, DeliveryError> {
+        let (kind, path, name) = match namespace {
+            Some(namespace) => ("PolicyReport", format!("namespaces/{namespace}/policyreports"), "falco-policy-report"),
+            None => ("ClusterPolicyReport", "clusterpolicyreports".to_owned(), "falco-cluster-policy-report"),
+        };
+        let all = self.client.url_below(&format!("apis/{API_VERSION}/{path}"));
+        let own = self.client.url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
+        let (mut report, request) = match self.client.send(self.client.get(own.clone())).await {
+            Ok(response) => {
+                let report =
+                    serde_json::from_str(&read_text(response).await?).ok().filter(|it: &Value| it["kind"] == kind);
+                let nonsense = || DeliveryError::retryable(false, anyhow!("{} returned no {kind}", self.target()));
+                (report.ok_or_else(nonsense)?, self.client.request(Method::PUT, own))
+            }
+            Err(error) if is_missing(&error) => {
+                let metadata = json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "tiercel"}});
+                (json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata}), self.client.post_to(all))
+            }
+            Err(error) => return Err(retryable(error)),
+        };
+        report::add(&mut report, items, self.results_max);
+        match self.client.send(request.header("content-type", "application/json").body(report.to_string())).await {
+            Ok(_) => Ok(true),
+            Err(error) if namespace.is_some() && (is_missing(&error) || is_terminating(&error)) => Ok(false),
+            Err(error) if is_missing(&error) => {
+                Err(DeliveryError::retryable(false, anyhow!("{error}; install the CRDs of {API_VERSION}")))
+            }
+            // Also after a conflict with another writer.
+            Err(error) => Err(retryable(error)),
+        }
+    }
+}
+
+fn is_missing(error: &RequestError) -> bool {
+    error.status.is_some_and(|status| status == 404)
+}
+
+fn is_terminating(error: &RequestError) -> bool {
+    error.to_string().contains("unable to create new content")
+}
+
+impl Service for Reports {
+    const BYTES_MAX: usize = usize::MAX;
+
+    fn target(&self) -> String {
+        self.client.target()
+    }
+
+    /// Each write of a report is up to a megabyte in etcd.
+    fn batching(&self) -> Batching {
+        Batching { interval: std::time::Duration::from_secs(10), ..Batching::default() }
+    }
+
+    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+        Box::pin(async {
+            let mut by_namespace: BTreeMap<Option<String>, Vec<&Item>> = BTreeMap::new();
+            items.iter().for_each(|item| by_namespace.entry(report::namespace(&item.alert)).or_default().push(item));
+            let mut others = by_namespace.remove(&None).unwrap_or_default();
+            for (namespace, items) in by_namespace {
+                if !self.add(namespace.as_deref(), &items).await? {
+                    others.extend(items);
+                }
+            }
+            if !others.is_empty() {
+                self.add(None, &others).await?;
+            }
+            Ok(Vec::new())
+        })
+    }
+}

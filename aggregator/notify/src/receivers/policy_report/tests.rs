@@ -1,0 +1,111 @@
+//! Against the API server of Kubernetes.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use expect_test::expect;
+use serde_json::{Value, json};
+use tiercel_alert::{FieldValue, Fingerprint};
+use tiercel_http_client::{HttpOptions, Method};
+use tiercel_state::ArchiveAlert;
+
+use crate::examples;
+use crate::testing::{self, Server, free_port};
+
+fn start(directory: &Path, port: u16) -> Option<[Server; 2]> {
+    testing::certify(directory);
+    fs::write(directory.join("token"), "secret").unwrap();
+    fs::write(directory.join("users"), "secret,tiercel,1").unwrap();
+    let (path, clients, peers) = (directory.display(), free_port(), free_port());
+    let options = format!(
+        "--data-dir={path}/etcd --log-level=error --unsafe-no-fsync --listen-peer-urls=http://127.0.0.1:{peers} \
+         --listen-client-urls=http://127.0.0.1:{clients} --advertise-client-urls=http://127.0.0.1:{clients}"
+    );
+    let etcd = Server::start("etcd", options.split(' '), clients)?;
+    let options = format!(
+        "--etcd-servers=http://127.0.0.1:{clients} --bind-address=127.0.0.1 --secure-port={port} \
+         --advertise-address=192.0.2.1 --endpoint-reconciler-type=none --token-auth-file={path}/users \
+         --tls-cert-file={path}/server.crt --tls-private-key-file={path}/server.key --service-account-issuer=test \
+         --service-account-key-file={path}/server.crt --service-account-signing-key-file={path}/server.key"
+    );
+    Some([Server::start("kube-apiserver", options.split(' '), port)?, etcd])
+}
+
+/// The real definitions have a schema, and are not ours to copy.
+fn definition(kind: &str, scope: &str) -> Value {
+    let plural = format!("{}s", kind.to_lowercase());
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let versions = json!([{"name": "v1alpha2", "served": true, "storage": true, "schema": schema}]);
+    let spec = json!({"group": "wgpolicyk8s.io", "scope": scope, "names": {"kind": kind, "plural": plural}, "versions": versions});
+    json!({"metadata": {"name": format!("{plural}.wgpolicyk8s.io")}, "spec": spec})
+}
+
+fn alert(sequence: u64, finding: u128, namespace: &str) -> ArchiveAlert {
+    let mut alert = ArchiveAlert { fingerprint: Fingerprint(finding), ..examples::archived(sequence) };
+    let fields = [("k8s.ns.name", namespace.to_owned()), ("k8s.pod.name", format!("pod-{sequence}"))];
+    Arc::make_mut(&mut alert.alert).fields = fields.map(|(name, it)| (name.into(), FieldValue::Text(it.into()))).into();
+    alert
+}
+
+/// Repeats a step while the server starts, or learns of a definition.
+async fn eventually<T, E: std::fmt::Debug>(step: impl AsyncFn() -> Result<T, E>) -> T {
+    for _ in 0..600 {
+        if let Ok(value) = step().await {
+            return value;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    step().await.unwrap()
+}
+
+/// Tests `policy_report` against the real server.
+#[tokio::test]
+async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_server() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
+    let Some(_servers) = start(directory.path(), port) else { return };
+    let [ca, token] = ["server.crt", "token"].map(|name| directory.path().join(name));
+    let mut options = json!({"url": format!("https://localhost:{port}"), "ca_file": ca, "bearer_token_file": token, "timeout": "30s"});
+    let client = serde_json::from_value::<HttpOptions>(options.clone()).unwrap().client(&[]).unwrap();
+    let call = async |method: Method, path: &str, body: Value| {
+        let request = || client.request(method.clone(), client.url_below(path)).json(&body);
+        eventually(async || client.send(request()).await).await.json::<Value>().await.unwrap()
+    };
+    for name in ["shop", "deleted"] {
+        call(Method::POST, "api/v1/namespaces", json!({"metadata": {"name": name}})).await;
+    }
+    call(Method::DELETE, "api/v1/namespaces/deleted", json!({})).await;
+    options["max_results"] = 3.into();
+    let store = async |alerts: &[ArchiveAlert]| testing::archive_of("policy_report", &options).store(alerts).await;
+    let error = store(&[alert(1, 1, "shop")]).await.unwrap_err().to_string();
+    assert!(error.contains("install the CRDs"), "{error}");
+
+    for (kind, scope) in [("PolicyReport", "Namespaced"), ("ClusterPolicyReport", "Cluster")] {
+        call(Method::POST, "apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition(kind, scope)).await;
+    }
+    let reports = "apis/wgpolicyk8s.io/v1alpha2/namespaces/shop/policyreports";
+    let results = json!([{"rule": "oldest", "result": "fail"}, {"rule": "of falcosidekick", "result": "fail"}]);
+    let metadata = json!({"name": "falco-policy-report", "labels": {"team": "shop"}});
+    let earlier = json!({"apiVersion": "wgpolicyk8s.io/v1alpha2", "kind": "PolicyReport", "metadata": metadata, "results": results});
+    call(Method::POST, reports, earlier).await;
+    let alerts = [(1, 1, "shop"), (2, 2, "shop"), (3, 1, "shop"), (4, 4, "gone"), (5, 5, "deleted"), (6, 6, "../a")];
+    let alerts = alerts.map(|(sequence, finding, namespace)| alert(sequence, finding, namespace));
+    for _ in 0..2 {
+        assert_eq!(eventually(async || store(&alerts).await).await, []);
+    }
+    let mut text = String::new();
+    for path in [reports, "apis/wgpolicyk8s.io/v1alpha2/clusterpolicyreports"] {
+        let report = &call(Method::GET, path, json!({})).await["items"][0];
+        let name = |result: &Value| result["properties"].get("k8s.pod.name").unwrap_or(&result["rule"]).to_string();
+        let names: Vec<_> = report["results"].as_array().unwrap().iter().map(name).collect();
+        text += &format!(
+            "{} {} {}\n{}\n",
+            report["metadata"]["labels"],
+            report["summary"],
+            names.join(" "),
+            report["results"][2]
+        );
+    }
+    expect![[""]].assert_eq(&text);
+}
