@@ -187,20 +187,19 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     assert_eq!(stored("archive-400").last().unwrap(), "Poison");
 }
 
-/// Stops the threads of a member that have this name, until the input of the result is closed.
-fn stop_threads(cluster: &Cluster, position: usize, name: &str) -> Child {
+/// Stops the first thread of a member that has this name, until the input of the result is closed.
+fn stop_thread(cluster: &Cluster, position: usize, name: &str) -> Child {
     let tasks = fs::read_dir(format!("/proc/{}/task", cluster.node(position).daemon().pid())).unwrap().flatten();
     let named = tasks.filter(|task| fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.starts_with(name)));
     let script = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
-assert sys.argv[1:]
-for thread in map(int, sys.argv[1:]):
-    assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
-    os.waitpid(thread, ALL)
+thread = int(sys.argv[1])
+assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
+os.waitpid(thread, ALL)
 print(flush=True)
 sys.stdin.read()";
     let mut command = Command::new("python3");
-    command.args(["-c", script]).args(named.map(|task| task.file_name()));
+    command.args(["-c", script]).args(named.take(1).map(|task| task.file_name()));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     child
@@ -224,7 +223,7 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         [("actix-rt|system", "batcher"), ("tiercel-aggrega", "dispatcher"), ("history-writer", "history")]
     {
         let stuck = cluster.wait_for_leader(LIMIT).unwrap();
-        let mut stopper = stop_threads(&cluster, stuck, thread);
+        let mut stopper = stop_thread(&cluster, stuck, thread);
         let is_fatal = name != "history";
         let shown = || {
             let other = (stuck + 1) % 3;

@@ -219,7 +219,7 @@ fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
         text.clear();
         GzDecoder::new(body).read_to_string(&mut text).map_err(|error| error.to_string())?;
     }
-    let others = ["application/x-www-form-urlencoded", "text/"];
+    let others = ["application/x-www-form-urlencoded", "application/vnd.apache.parquet", "text/"];
     if header(head, "content-type").is_some_and(|kind| others.iter().any(|other| kind.starts_with(other))) {
         return Ok(Vec::new());
     }

@@ -83,6 +83,11 @@ pub trait Notifier: Receiver {
         notification.event == NotificationEvent::Alert
     }
 
+    /// Returns, once, who has missed a notification that others got.
+    fn take_warning(&self) -> Option<String> {
+        None
+    }
+
     /// Verifies webhooks of the service, if it reports what people do with its messages.
     fn webhook_key(&self) -> Option<&hmac::Key> {
         None

@@ -14,7 +14,7 @@ use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::{ArchivePage, History};
 use tiercel_notify::{Batching, DeliveryError, RejectedAlert, store_or_give_up};
 use tiercel_raft::Cluster;
-use tiercel_state::{ArchiveCursor, ArchivedBatch, Command, UnixMillis};
+use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -124,14 +124,18 @@ impl ArchiveWorker {
         }
         let Batching { alerts_max, interval } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
-        let pending = accepted.saturating_sub(after.map_or(0, |after| after.number));
-        if pending < self.batch_alerts_max as u64 && self.is_too_early(after, interval).await? {
+        // Reading one alert is cheaper than reading the batch again and again.
+        let is_small = accepted.saturating_sub(after.map_or(0, |after| after.number)) < self.batch_alerts_max as u64;
+        if is_small && !interval.is_zero() && self.must_wait(&self.read(after, 1).await?.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
         let ArchivePage { alerts, through: Some(through) } = self.read(after, self.batch_alerts_max).await? else {
             self.succeeded(&[]);
             return Ok(POLL_INTERVAL);
         };
+        if alerts.len() < self.batch_alerts_max && self.must_wait(&alerts, interval) {
+            return Ok(POLL_INTERVAL);
+        }
         let given_up = match store_or_give_up(&*archive, &alerts).await {
             Ok(given_up) => given_up,
             Err(DeliveryError::Permanent { .. }) => {
@@ -156,13 +160,9 @@ impl ArchiveWorker {
         self.commit(ArchivedBatch { receiver, after, through, archived: read.saturating_sub(rejected), rejected }).await
     }
 
-    /// Whether the next alert has to wait for further ones.
-    async fn is_too_early(&self, after: Option<ArchiveCursor>, interval: Duration) -> anyhow::Result<bool> {
-        if interval.is_zero() {
-            return Ok(false);
-        }
-        let next = self.read(after, 1).await?.alerts.pop();
-        Ok(next.is_some_and(|next| self.cluster.now() < next.received_at.plus(interval)))
+    /// Whether a batch that is not full has to wait for further alerts.
+    fn must_wait(&self, alerts: &[ArchiveAlert], interval: Duration) -> bool {
+        !interval.is_zero() && alerts.first().is_some_and(|first| self.cluster.now() < first.received_at.plus(interval))
     }
 
     async fn read(&self, after: Option<ArchiveCursor>, alerts_max: usize) -> anyhow::Result<ArchivePage> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use actix::prelude::*;
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_alert::Text;
-use tiercel_health::{Component, State};
+use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_notify::{DeliveryError, Notifier as _, Receiver as _};
 use tiercel_state::{AttemptResult, Completion, FailureReason, NotificationEvent, NotificationId, Owner, UnixMillis};
 use tokio::sync::oneshot;
@@ -194,6 +194,9 @@ impl ReceiverWorker {
                     info!(receiver, "receiver is available again");
                 }
                 components.set(&component, State::Ok, "");
+                if let Some(warning) = self.config.get().notifier(receiver).and_then(|it| it.take_warning()) {
+                    components.warn(&component, &warning, LOSS_SHOWN);
+                }
                 self.circuit_breaker.succeeded();
                 self.rejections.accepted(id);
                 debug!(receiver, %id, attempt, "delivered notification");
@@ -225,6 +228,7 @@ impl ReceiverWorker {
             return AttemptResult::Retry { due: now.plus(wait), may_have_arrived, error };
         };
         warn!(receiver, %id, attempt, %error, "notification failed: {why}");
+        self.rejections.given_up(id);
         let command = format!("tiercelctl notifications resend --receiver {receiver}");
         components.set(&component, State::Failed, &format!("{error}; after a repair, run `{command}`"));
         AttemptResult::Failed { reason, error }

@@ -28,6 +28,10 @@ impl Rejections {
         self.0.values_mut().for_each(|has_accepted| *has_accepted = true);
     }
 
+    pub(super) fn given_up(&mut self, id: NotificationId) {
+        self.0.remove(&id);
+    }
+
     pub(super) fn rejected(&mut self, id: NotificationId) -> Rejection {
         if self.0.len() >= WAITING_MAX {
             // Those that were cancelled are never attempted again.

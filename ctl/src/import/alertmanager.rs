@@ -7,7 +7,7 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, discard, rules, set};
+use super::converter::{Converter, Section, discard, rules, set, text};
 use super::{expect_one_of, parse};
 
 /// Where the values of the charts of Prometheus contain the configuration.
@@ -125,7 +125,7 @@ fn route(source: &Section<'_>, inherited: Option<&str>, names: &Names, converter
     // The defaults of Alertmanager for the top route: one group for all alerts, sent after 30 seconds.
     let is_top = inherited.is_none();
     let labels = converter.take(source, "group_by").map(|labels| labels.list());
-    if let Some(labels) = labels.or_else(|| is_top.then(Vec::new)) {
+    if let Some(labels) = labels.or_else(|| (is_top || source.value["group_by"].is_array()).then(Vec::new)) {
         set(&mut route, "group_by", labels.iter().map(|name| label(name)).collect());
     }
     for (key, default) in [("group_wait", is_top.then_some("30s")), ("group_interval", None), ("repeat_interval", None)]
@@ -176,7 +176,9 @@ fn inhibit_rule(source: &Section<'_>, converter: &mut Converter) -> Value {
     };
     let source_matchers = side(["source_match", "source_match_re", "source_matchers"]);
     let target_matchers = side(["target_match", "target_match_re", "target_matchers"]);
-    converter.take(source, "name");
+    if let Some(name) = converter.take(source, "name") {
+        converter.leave_out(&name.path, "these rules have no names");
+    }
     let equal = converter.take(source, "equal").map(|labels| labels.list()).unwrap_or_default();
     json!({
         "source_matchers": source_matchers,
@@ -197,12 +199,12 @@ fn interval(setting: &Section<'_>, converter: &mut Converter) -> Value {
 
 /// Reads matchers from two mappings, for `=` and `=~`, and from a list of texts.
 fn matchers(source: &Section<'_>, keys: [&str; 3], converter: &mut Converter) -> Vec<String> {
-    let [equal, pattern, texts] = keys.map(|key| converter.take(source, key));
+    let [.., texts] = keys.map(|key| converter.take(source, key));
     let mut all = Vec::new();
-    for (operator, mapping) in [("=", equal), ("=~", pattern)] {
-        let entries = mapping.as_ref().and_then(|mapping| mapping.value.as_object()).into_iter().flatten();
-        for (name, value) in entries {
-            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    for (operator, key) in ["=", "=~"].into_iter().zip(keys) {
+        // Here an empty value says something: that the label is missing.
+        for (name, value) in source.value[key].as_object().into_iter().flatten() {
+            let value = text(value);
             all.extend(matcher([name, operator, &Value::from(value).to_string()], source, converter));
         }
     }

@@ -187,6 +187,7 @@ receivers:
     /global.opsgenie_api_url: {"https://api.opsgenie.com/": "", else: "url={}/v2/alerts"}
   telegram_configs:
     kind: telegram
+    hint: HTML and Markdown in a message are shown as text
     message: notification text
     bot_token: secret token_file
     bot_token_file: token_file

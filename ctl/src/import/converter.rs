@@ -33,7 +33,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use tiercel_rest::Secret;
 
-use super::go_template::{Dot, jinja};
+use super::go_template::{Dot, jinja, literal};
 
 /// Keys of a table that are not settings: the kind of the receiver, whether it is an archive, options that it always has,
 /// and what to check.
@@ -41,8 +41,9 @@ const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
 
 const NO_EQUIVALENT: &str = "no equivalent";
 
-/// Words in the names of headers with secrets.
-const SECRET_NAMES: [&str; 8] = ["auth", "token", "key", "secret", "password", "cookie", "credential", "signature"];
+/// Words in the names of headers and fields with secrets.
+const SECRET_NAMES: [&str; 9] =
+    ["api", "auth", "tok", "key", "secret", "password", "cookie", "credential", "signature"];
 
 const TOKEN_CHARS_MIN: usize = 20;
 
@@ -296,10 +297,14 @@ impl Converter {
             if is_header && name == "authorization" && value.starts_with("Bearer ") {
                 let setting = Section { path, ..setting.clone() };
                 self.secret("bearer_token_file", &setting, "(without `Bearer`)", target);
-            } else if has_credentials(&value) || is_header && is_secret_header(&name, &value) {
+            } else if has_credentials(&value) || may_be_secret(&name, &value, is_header) {
                 self.leave_out(&path, &format!("it may be a secret; add it to `{option}` yourself"));
-            } else {
+            } else if !["labels", "annotations"].contains(&option) {
                 insert(target, option, &key, value);
+            } else if is_label(&key) {
+                insert(target, option, &key, literal(&value));
+            } else {
+                self.leave_out(&path, "it is not the name of a label");
             }
         }
     }
@@ -410,9 +415,14 @@ fn insert(target: &mut Value, option: &str, key: &str, value: String) {
 /// Makes an output field a label, with the name that falcosidekick gives it, unless there is one.
 pub(super) fn add_label(options: &mut Value, field: &str) {
     let name = field.replace(['[', ']'], "").replace(|next: char| !next.is_ascii_alphanumeric(), "_");
-    if options["labels"][&name].is_null() {
+    if options["labels"][&name].is_null() && is_label(&name) {
         insert(options, "labels", &name, format!("{{{{ output_fields[{}] }}}}", Value::from(field)));
     }
+}
+
+fn is_label(name: &str) -> bool {
+    let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_word && name.starts_with(|first: char| !first.is_ascii_digit())
 }
 
 /// Returns whether an option is set, directly or as a file.
@@ -425,8 +435,9 @@ fn pointer(option: &str) -> String {
     format!("/{}", option.replace('.', "/"))
 }
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     match value.as_array() {
+        None if value.is_null() => String::new(),
         Some(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
         None => value.as_str().map_or_else(|| value.to_string(), str::to_owned),
     }
@@ -470,9 +481,10 @@ fn has_credentials(text: &str) -> bool {
     text.split_once("://").is_some_and(|(_, address)| address.contains(['@', '?']))
 }
 
-/// Too many are better than one that is printed.
-fn is_secret_header(name: &str, value: &str) -> bool {
-    SECRET_NAMES.iter().any(|word| name.contains(word)) || has_token(value, TOKEN_CHARS_MIN)
+/// For headers, too many are better than one that is printed. Other values are part of each alert anyway.
+fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
+    let signs = [SECRET_NAMES.iter().any(|word| name.contains(word)), has_token(value, TOKEN_CHARS_MIN)];
+    if is_header { signs.contains(&true) } else { !signs.contains(&false) }
 }
 
 /// Returns whether the path of a URL contains a token, as those of webhooks do. Hyphens often split it.

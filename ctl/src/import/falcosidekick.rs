@@ -26,6 +26,10 @@ const CLIENT_FILES: [(&str, &str, &str); 3] = [
     ("mutualtlsclient.cacertfile", "ca_file", "ca.crt"),
 ];
 
+/// Custom fields do not replace these.
+const FIXED_LABELS: [&str; 8] =
+    ["alertname", "eventsource", "hostname", "priority", "rule", "severity", "source", "tags"];
+
 const DISABLED: &str = "disabled in falcosidekick";
 const NO_MUTUAL_TLS: &str = "no output uses it";
 
@@ -141,17 +145,14 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
         converter.apply_rest(&table["common"], rules, &output, &mut options);
         if ["alertmanager", "loki"].contains(&kind) {
             let custom = ["custom_fields", "templated_fields"].map(|key| target["http_input"][key].as_object());
-            custom.into_iter().flatten().flatten().for_each(|(field, _)| add_label(&mut options, field));
+            let fields = custom.into_iter().flatten().flatten().map(|(field, _)| field.as_str());
+            fields.filter(|field| !FIXED_LABELS.contains(field)).for_each(|field| add_label(&mut options, field));
         }
         // Webhooks have credentials of their own.
         if let Some((provider, _)) = name.split_once('.').filter(|_| kind != "webhook")
             && let Some(settings) = config.get(provider)
         {
-            converter.apply(&table["providers"][provider], &settings, &mut options);
-            if let Some(options) = options.as_object_mut().filter(|_| is_on(&settings, "useirsa")) {
-                // The service account has this role already.
-                options.retain(|option, _| !["role_arn", "external_id"].contains(&option.as_str()));
-            }
+            add_credentials(&table["providers"][provider], &settings, converter, &mut options);
         }
         client_certificate(config, &output, converter, &mut options);
         if let Some(hint) = rules["hint"].as_str() {
@@ -191,10 +192,29 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
     set(target, "receivers", receivers.into());
 }
 
+/// Adds the settings of a provider, except for those that the output has itself.
+fn add_credentials(table: &Value, provider: &Section<'_>, converter: &mut Converter, options: &mut Value) {
+    let mut shared = json!({});
+    converter.apply(table, provider, &mut shared);
+    // With IRSA, the service account has this role already.
+    let has_role = shared["role_arn"].is_string() && !is_on(provider, "useirsa");
+    if let Some(id) = provider.get("externalid").filter(|_| !has_role) {
+        converter.leave_out(&id.path, "no role is assumed");
+    }
+    for (option, value) in shared.as_object().into_iter().flatten() {
+        if options[option].is_null() && (has_role || !["role_arn", "external_id"].contains(&option.as_str())) {
+            set(options, option, value.clone());
+        }
+    }
+}
+
 /// Returns the values of the setting that enables an output; `None` if it is disabled. Only Alertmanager can have several.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
     let (name, rule) = rules(table).next()?;
     let address = output.get(name).filter(|value| value.text() != "false")?;
+    if table["kind"] == "security_lake" {
+        ["region", "prefix", "accountid"].into_iter().try_for_each(|name| output.get(name).map(drop))?;
+    }
     let is_list = rule.as_str().is_some_and(|rule| rule.starts_with("each "));
     let addresses = if is_list { address.list() } else { vec![address.text()] };
     Some(addresses.iter().map(|address| address.trim_end_matches('/').to_owned()).collect())

@@ -160,7 +160,7 @@ outputs:
     hostport: url
     endpoint: {/loki/api/v1/push: "", else: path url}
     tenant: tenant
-    format: format
+    format: {json: format=json, else: format=text}
     user: basic_auth.username
     apikey: secret basic_auth.password_file
     extralabels: labels labels
@@ -335,8 +335,8 @@ outputs:
     region: region
     prefix: prefix
     accountid: account_id={}
-    interval: batch_interval={}m
-    batchsize: batch_size
+    interval: {"5": "", else: "- set `batch_interval`; the default is 5m"}
+    batchsize: {"1000": "", else: "- set `batch_size`; the default is 10000"}
   aws.sqs:
     kind: sqs
     archive: true

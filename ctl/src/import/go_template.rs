@@ -37,8 +37,9 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
     if blocks.len() > 1 { Err("a block without `end`".to_owned()) } else { Ok(converted + &literal(rest)) }
 }
 
-fn literal(text: &str) -> String {
-    text.replace("{%", "{{ '{%' }}").replace("{#", "{{ '{#' }}")
+/// Returns a template that prints this text.
+pub(super) fn literal(text: &str) -> String {
+    text.replace("{{", "{{ '{{' }}").replace("{%", "{{ '{%' }}").replace("{#", "{{ '{#' }}")
 }
 
 fn tag(action: &str, blocks: &mut Vec<(&str, Dot)>) -> Result<String> {
@@ -112,6 +113,10 @@ fn words(text: &str) -> Result<Vec<&str>> {
 fn call(function: &str, arguments: &[String]) -> Result<String> {
     let compare = |operator: &str| Some(arguments.join(&format!(" {operator} "))).filter(|_| arguments.len() == 2);
     let converted = match (function, arguments) {
+        // In falcosidekick it is a number.
+        _ if arguments.iter().any(|it| it == "priority") && arguments.iter().any(|it| it.parse::<u64>().is_ok()) => {
+            return Err(format!("{function} .Priority"));
+        }
         ("toUpper", [text]) => Some(format!("{text} | upper")),
         ("toLower", [text]) => Some(format!("{text} | lower")),
         ("title", [text]) => Some(format!("{text} | title")),
@@ -169,6 +174,7 @@ fn field(path: &str, dot: Dot) -> Result<String> {
         (Dot::Notification | Dot::Alert, ["Status"]) => {
             r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
         }
+        (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
         (Dot::Notification, ["Alerts"]) => "alerts".to_owned(),
         (Dot::Notification, ["Alerts", "Firing"]) => r#"([] if event == "resolved" else alerts)"#.to_owned(),
         (Dot::Notification, ["Alerts", "Resolved"]) => r#"(alerts if event == "resolved" else [])"#.to_owned(),
@@ -236,5 +242,6 @@ mod tests {
         ] {
             assert_eq!(jinja(go, Dot::Notification).unwrap_err(), expected, "{go}");
         }
+        assert_eq!(jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event).unwrap_err(), "ge .Priority");
     }
 }

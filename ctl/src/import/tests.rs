@@ -476,6 +476,8 @@ syslog: {host: siem, port: 514, protocol: tcp}
             receivers:
               - name: alertmanager
                 alertmanager:
+                  annotations:
+                    summary: "{{ rule }}"
                   url: http://am:9093
               - name: elasticsearch
                 elasticsearch:
@@ -485,6 +487,7 @@ syslog: {host: siem, port: 514, protocol: tcp}
                   - priority <= informational
               - name: syslog
                 syslog:
+                  app_name: Falco
                   address: siem:514
                   framing: line_break
               - name: aws-s3
@@ -494,9 +497,10 @@ syslog: {host: siem, port: 514, protocol: tcp}
             ---
             Not imported:
               alertmanager.expiresafter: an alert ends an hour after its last notification; see `resolve_timeout`
-              alertmanager: the labels are alertname, severity, priority, source, eventsource, hostname, k8s_ns_name, k8s_pod_name and container_name; routes on rule, tags and other fields no longer match
-              syslog: messages have the header of RFC 5424, and the tag tiercel instead of Falco
+              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
+              syslog: messages have the header of RFC 5424 with the host of the alert, and the facility local0 instead of kern
               aws.useirsa: annotate the service account of the aggregators with eks.amazonaws.com/role-arn, and let the role trust it
+              aws.s3: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
         "#]],
     );
     check(
@@ -593,17 +597,21 @@ fn each_leaf_changes_the_result_or_is_named() {
                 let is_needed = |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
                 changed.as_object_mut().unwrap().retain(|key, _| is_needed(key));
             }
-            let (unchanged, _) = import(&changed);
+            let (unchanged, report_before) = import(&changed);
             let leaf = changed.pointer_mut(&pointer).unwrap();
             *leaf = match &*leaf {
                 Value::Bool(value) => (!value).into(),
                 Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
-                other => other.as_str().unwrap().replacen(char::is_alphanumeric, "z", 1).into(),
+                other => other.as_str().unwrap().into(),
             };
-            if *leaf == "" {
-                *leaf = "z".into();
+            if let Some(text) = leaf.as_str() {
+                // The last letter, because several schemes of a URL mean the same.
+                let at = text.rfind(|next: char| next.is_ascii_alphanumeric()).unwrap_or_default();
+                *leaf = format!("{}z{}", &text[..at], &text[at..]).into();
             }
+            // A value that means the same as ours needs no note, but the other one does.
             let (result, report) = import(&changed);
+            let report = report + &report_before;
             let notes = report
                 .lines()
                 .filter(|it| !hints.iter().any(|(_, hint)| it.ends_with(&hint.trim_matches('"').to_lowercase())));
@@ -636,7 +644,68 @@ aws:
   sns: {topicarn: 'arn:aws:sns:eu-west-1:111122223333:alerts'}
   s3: {bucket: alerts20260101123456789000000001}
 ",
-        expect![[""]],
+        expect![[r#"
+            http_input:
+              custom_fields:
+                cluster: prod0123456789abcdef0123
+            route:
+              receiver: slack
+              routes:
+                - receiver: slack
+                  continue: true
+                - receiver: mattermost
+                  continue: true
+                - receiver: alertmanager
+                  continue: true
+                - receiver: aws-sns
+                  continue: true
+            receivers:
+              - name: slack
+                slack:
+                  url_file: /secrets/slack-webhookurl
+                  title: "Alert: *{{ rule }}*"
+              - name: mattermost
+                mattermost:
+                  url_file: /secrets/mattermost-webhookurl
+              - name: alertmanager
+                alertmanager:
+                  annotations:
+                    summary: "{{ rule }}"
+                  url: http://am:9093
+                  labels:
+                    cluster: other
+              - name: loki
+                loki:
+                  url: http://loki:3100
+                  labels:
+                    proc_name: "{{ output_fields[\"proc.name\"] }}"
+                    proc_aname2: "{{ output_fields[\"proc.aname[2]\"] }}"
+                    cluster: "{{ output_fields[\"cluster\"] }}"
+              - name: aws-s3
+                s3:
+                  bucket: alerts20260101123456789000000001
+              - name: aws-sns
+                sns:
+                  format: text
+                  topic_arn: arn:aws:sns:eu-west-1:111122223333:alerts
+              - name: aws-lambda
+                lambda:
+                  batch_size: 1
+                  function_name: respond
+              - name: kafka
+                kafka:
+                  brokers:
+                    - a1b2c3d4e5f6a1b2c3d4e5f6-1.elb.amazonaws.com:9092
+            ---
+            Create these files, readable only by the aggregator:
+              /secrets/slack-webhookurl: value of slack.webhookurl
+              /secrets/mattermost-webhookurl: value of mattermost.webhookurl
+            Not imported:
+              mattermost.messageformat: the template has `printf`; write it again in the syntax of Jinja, in `title`
+              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
+              aws.s3: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
+              aws.sns: the topic gets notifications, after deduplication and grouping; for programs, set `mode: archive` and remove its route
+        "#]],
     );
 }
 
@@ -646,4 +715,28 @@ fn variable_can_have_several_lines() {
     let mut converter = Converter::new(Path::new("/secrets"));
     convert(Falcosidekick, secret, &mut converter).unwrap();
     assert_eq!(converter.secret_contents(), ["{\n  \"a\": 1\n}"]);
+}
+
+#[test]
+fn empty_value_that_says_something_is_kept() {
+    let file = "route: {receiver: a, group_by: [rule], routes: [{match: {k8s_ns_name: ''}, group_by: []}]}";
+    let config = convert(Alertmanager, file, &mut Converter::new(Path::new("/secrets"))).unwrap();
+    assert_eq!(
+        config["route"]["routes"][0].to_string(),
+        r#"{"matchers":["k8s.ns.name = \"\""],"receiver":"a","group_by":[]}"#
+    );
+}
+
+#[test]
+fn setting_of_an_output_is_not_replaced_by_a_shared_one() {
+    let file = "
+customfields: {source: prod, 1st: a}
+alertmanager: {hostport: 'http://am', extralabels: 'a:{{b,c-d:e'}
+aws: {region: eu-west-1, externalid: a, securitylake: {bucket: b, region: us-east-1, prefix: c, accountid: 1}}";
+    let mut converter = Converter::new(Path::new("/secrets"));
+    let receivers = convert(Falcosidekick, file, &mut converter).unwrap()["receivers"].take();
+    assert_eq!(receivers[0]["alertmanager"]["labels"].to_string(), r#"{"a":"{{ '{{' }}b"}"#);
+    let lake = r#"{"bucket":"b","region":"us-east-1","prefix":"c","account_id":"1"}"#;
+    assert_eq!(receivers[1]["security_lake"].to_string(), lake);
+    assert!(["aws.externalid", "extralabels.c-d"].iter().all(|key| converter.report().contains(key)));
 }

@@ -86,6 +86,7 @@ struct GroupMember<'a> {
 struct Example {
     alert_id: String,
     fingerprint: String,
+    resource: String,
     received_at: String,
     duplicates: u64,
     suppressed_before: u64,
@@ -182,6 +183,7 @@ fn example(finding: &Finding) -> Example {
     Example {
         alert_id: finding.alert_id.to_string(),
         fingerprint: finding.fingerprint.to_string(),
+        resource: finding.resource.to_string(),
         received_at: rfc3339(finding.received_at),
         duplicates: finding.duplicates,
         suppressed_before: finding.suppressed_before,
@@ -434,76 +436,77 @@ mod tests {
         check(
             &examples::group(),
             expect![[r#"
-            {
-              "hostname": "",
-              "output": "10:33:53.900000000: Warning 9 findings (Read sensitive file: 2 on web-1, web-2, and 7 more) hostname=web-1: Sensitive file opened (file=/etc/shadow)",
-              "output_fields": {
-                "evt.time": 1795430033900000000,
-                "tiercel.group.findings": 9,
-                "tiercel.group.labels": "hostname=web-1",
-                "tiercel.group.resources": "web-1, web-2"
-              },
-              "priority": "Warning",
-              "rule": "Read sensitive file",
-              "source": "tiercel",
-              "tags": [
-                "tiercel_group"
-              ],
-              "time": "2026-11-23T10:33:53.900000000Z",
-              "tiercel": {
-                "kind": "group",
-                "notification_id": "00000000-0000-0000-0000-000000001234",
-                "notification_number": 7,
-                "receiver": "pager",
-                "attempt": 2,
-                "possible_duplicate": true,
-                "created_at": "2026-11-23T10:33:54.000Z",
-                "first_seen": "2026-11-23T10:33:53.500Z",
-                "last_seen": "2026-11-23T10:33:53.900Z",
-                "alerts": 13,
-                "group": {
-                  "hostname": "web-1"
-                },
-                "findings": [
-                  {
-                    "rule": "Read sensitive file",
-                    "priority": "Warning",
-                    "resources": [
-                      "web-1",
-                      "web-2"
-                    ],
-                    "alert_id": "abababababababababababababababab/3/1/1",
-                    "fingerprint": "0000000000000000000000000000feed",
-                    "received_at": "2026-11-23T10:33:53.500Z",
-                    "duplicates": 4,
-                    "suppressed_before": 1,
-                    "sender": {
-                      "kind": "agent",
-                      "name": "web-1"
+                {
+                  "hostname": "",
+                  "output": "10:33:53.900000000: Warning 9 findings (Read sensitive file: 2 on web-1, web-2, and 7 more) hostname=web-1: Sensitive file opened (file=/etc/shadow)",
+                  "output_fields": {
+                    "evt.time": 1795430033900000000,
+                    "tiercel.group.findings": 9,
+                    "tiercel.group.labels": "hostname=web-1",
+                    "tiercel.group.resources": "web-1, web-2"
+                  },
+                  "priority": "Warning",
+                  "rule": "Read sensitive file",
+                  "source": "tiercel",
+                  "tags": [
+                    "tiercel_group"
+                  ],
+                  "time": "2026-11-23T10:33:53.900000000Z",
+                  "tiercel": {
+                    "kind": "group",
+                    "notification_id": "00000000-0000-0000-0000-000000001234",
+                    "notification_number": 7,
+                    "receiver": "pager",
+                    "attempt": 2,
+                    "possible_duplicate": true,
+                    "created_at": "2026-11-23T10:33:54.000Z",
+                    "first_seen": "2026-11-23T10:33:53.500Z",
+                    "last_seen": "2026-11-23T10:33:53.900Z",
+                    "alerts": 13,
+                    "group": {
+                      "hostname": "web-1"
                     },
-                    "alert": {
-                      "hostname": "web-1",
-                      "output": "10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)",
-                      "output_fields": {
-                        "container.id": "host",
-                        "fd.name": "/etc/shadow",
-                        "k8s.ns.name": null,
-                        "user.loginuid": 1000
-                      },
-                      "priority": "Warning",
-                      "rule": "Read sensitive file",
-                      "source": "syscall",
-                      "tags": [
-                        "T1555",
-                        "host"
-                      ],
-                      "time": "2026-11-23T10:33:53.419063181Z"
-                    }
+                    "findings": [
+                      {
+                        "rule": "Read sensitive file",
+                        "priority": "Warning",
+                        "resources": [
+                          "web-1",
+                          "web-2"
+                        ],
+                        "alert_id": "abababababababababababababababab/3/1/1",
+                        "fingerprint": "0000000000000000000000000000feed",
+                        "resource": "web-1",
+                        "received_at": "2026-11-23T10:33:53.500Z",
+                        "duplicates": 4,
+                        "suppressed_before": 1,
+                        "sender": {
+                          "kind": "agent",
+                          "name": "web-1"
+                        },
+                        "alert": {
+                          "hostname": "web-1",
+                          "output": "10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)",
+                          "output_fields": {
+                            "container.id": "host",
+                            "fd.name": "/etc/shadow",
+                            "k8s.ns.name": null,
+                            "user.loginuid": 1000
+                          },
+                          "priority": "Warning",
+                          "rule": "Read sensitive file",
+                          "source": "syscall",
+                          "tags": [
+                            "T1555",
+                            "host"
+                          ],
+                          "time": "2026-11-23T10:33:53.419063181Z"
+                        }
+                      }
+                    ],
+                    "omitted": 7
                   }
-                ],
-                "omitted": 7
-              }
-            }"#]],
+                }"#]],
         );
     }
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
+use uuid::Uuid;
 
 pub(crate) use filters::word;
 use links::Link;
@@ -51,7 +52,7 @@ pub(crate) struct Message {
     external_url: Option<String>,
     /// The document as one value.
     alert: serde_json::Value,
-    /// The documents of the findings that a group shows; otherwise only `alert`.
+    /// The documents of the findings of a group, one for each resource; otherwise only `alert`.
     alerts: Vec<serde_json::Value>,
     #[serde(flatten)]
     document: serde_json::Value,
@@ -105,13 +106,27 @@ pub(crate) fn parse(document: &str) -> serde_json::Value {
 }
 
 fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
-    let findings = document["tiercel"]["findings"].as_array().into_iter().flatten();
-    let shown = findings.filter(|finding| finding["alert"].is_object()).map(|finding| {
-        let mut alert = finding["alert"].clone();
-        alert["tiercel"] = json!({"fingerprint": finding["fingerprint"], "first_seen": finding["received_at"]});
-        alert
-    });
-    Some(shown.collect::<Vec<_>>()).filter(|shown| !shown.is_empty()).unwrap_or_else(|| vec![document.clone()])
+    let (envelope, mut alerts) = (&document["tiercel"], Vec::new());
+    for spread in envelope["findings"].as_array().into_iter().flatten() {
+        for resource in spread["resources"].as_array().into_iter().flatten() {
+            if *resource == spread["resource"] {
+                let mut alert = spread["alert"].clone();
+                alert["tiercel"] = json!({"fingerprint": spread["fingerprint"], "first_seen": spread["received_at"]});
+                alerts.push(alert);
+                continue;
+            }
+            // Of the others, the notification has only rule, resource and the labels of the group.
+            let output = [&spread["rule"], resource].map(|text| text.as_str().unwrap_or_default()).join(" on ");
+            let id = Uuid::new_v5(&Uuid::nil(), output.as_bytes()).simple().to_string();
+            alerts.push(json!({
+                "rule": spread["rule"], "priority": spread["priority"], "source": spread["alert"]["source"],
+                "hostname": envelope["group"]["hostname"], "tags": spread["alert"].get("tags").unwrap_or(&json!([])),
+                "output": output, "output_fields": envelope["group"],
+                "tiercel": {"fingerprint": id, "first_seen": envelope["first_seen"]},
+            }));
+        }
+    }
+    if alerts.is_empty() { vec![document.clone()] } else { alerts }
 }
 
 fn title(notification: &Notification, alert: &Alert, document: &serde_json::Value) -> String {

@@ -697,6 +697,7 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         assert_eq!(ours.pointer(key), theirs.pointer(key), "{key}");
     }
     let group: Value = serde_json::from_str(&send(preset("alertmanager_webhook"), &examples::group()).await.1).unwrap();
-    assert_eq!((&group["groupLabels"], &group["truncatedAlerts"]), (&json!({"hostname": "web-1"}), &json!(8)));
+    assert_eq!((&group["groupLabels"], &group["truncatedAlerts"]), (&json!({"hostname": "web-1"}), &json!(7)));
+    assert_eq!(group["alerts"][1]["annotations"]["description"], "Read sensitive file on web-2");
     assert_eq!(group["alerts"][0]["labels"], ours["alerts"][0]["labels"]);
 }

@@ -242,6 +242,10 @@ impl Notifier for InstrumentedNotifier {
         self.inner.sends(notification)
     }
 
+    fn take_warning(&self) -> Option<String> {
+        self.inner.take_warning()
+    }
+
     fn webhook_key(&self) -> Option<&hmac::Key> {
         self.inner.webhook_key()
     }

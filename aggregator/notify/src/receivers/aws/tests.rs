@@ -553,7 +553,8 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
     let message: Value = serde_json::from_str(&read("Warning").await[0]).unwrap();
     assert_eq!(message["Message"], *alert.alert.output);
     let names: Vec<_> = message["MessageAttributes"].as_object().unwrap().keys().cloned().collect();
-    expect![[""]].assert_eq(&names.join(" "));
+    expect!["container.id control fd.name hostname priority proc.aname.2 rule source tags user.loginuid"]
+        .assert_eq(&names.join(" "));
 }
 
 #[actix_web::test]

@@ -28,7 +28,9 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
     }
     let mut bytes = 0;
     let kept = results.iter().rev().take(results_max).take_while(|result| {
-        bytes += result.to_string().len();
+        // The API server stores these characters as `\u003c`.
+        let text = result.to_string();
+        bytes += text.len() + 5 * text.matches(['<', '>', '&', '\u{2028}', '\u{2029}']).count();
         bytes <= RESULTS_BYTES_MAX
     });
     results.drain(..results.len() - kept.count());

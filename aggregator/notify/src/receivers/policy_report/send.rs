@@ -20,7 +20,7 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Returns false if the namespace does not exist, or is being deleted.
+    /// Returns false if the namespace does not exist, is being deleted, or may have no further objects.
     async fn add(&self, namespace: Option<&str>, items: &[&Item]) -> Result<bool, DeliveryError> {
         let (kind, path, name) = match namespace {
             Some(namespace) => ("PolicyReport", format!("namespaces/{namespace}/policyreports"), "falco-policy-report"),
@@ -44,7 +44,7 @@ impl Reports {
         report::add(&mut report, items, self.results_max);
         match self.client.send(request.header("content-type", "application/json").body(report.to_string())).await {
             Ok(_) => Ok(true),
-            Err(error) if namespace.is_some() && (is_missing(&error) || is_terminating(&error)) => Ok(false),
+            Err(error) if namespace.is_some() && (is_missing(&error) || is_closed(&error)) => Ok(false),
             Err(error) if is_missing(&error) => {
                 Err(DeliveryError::retryable(false, anyhow!("{error}; install the CRDs of {API_VERSION}")))
             }
@@ -58,8 +58,8 @@ fn is_missing(error: &RequestError) -> bool {
     error.status.is_some_and(|status| status == 404)
 }
 
-fn is_terminating(error: &RequestError) -> bool {
-    error.to_string().contains("unable to create new content")
+fn is_closed(error: &RequestError) -> bool {
+    ["unable to create new content", "exceeded quota"].iter().any(|reason| error.to_string().contains(reason))
 }
 
 impl Service for Reports {

@@ -107,5 +107,17 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
             report["results"][2]
         );
     }
-    expect![[""]].assert_eq(&text);
+    expect![[r#"
+        {"team":"shop"} {"error":0,"fail":1,"pass":0,"skip":0,"warn":2} "of falcosidekick" "pod-2" "pod-3"
+        {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"shop","k8s.pod.name":"pod-3","tiercel.fingerprint":"00000000000000000000000000000001"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-3","namespace":"shop"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
+        {"app.kubernetes.io/managed-by":"tiercel"} {"error":0,"fail":0,"pass":0,"skip":0,"warn":3} "pod-6" "pod-5" "pod-4"
+        {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"gone","k8s.pod.name":"pod-4","tiercel.fingerprint":"00000000000000000000000000000004"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-4","namespace":"gone"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
+    "#]].assert_eq(&text);
+
+    let large = [7, 8, 9].map(|sequence| {
+        let mut alert = alert(sequence, sequence.into(), "shop");
+        Arc::make_mut(&mut alert.alert).output = "<".repeat(100_000).into();
+        alert
+    });
+    assert_eq!(store(&large).await.unwrap(), []);
 }

@@ -1,6 +1,7 @@
 //! Sends a mail once.
 
 use std::io;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -30,6 +31,8 @@ pub(super) struct SmtpNotifier {
     pub(super) encryption: Encryption,
     pub(super) credentials: Option<Credentials>,
     pub(super) templates: MailTemplates,
+    /// The last rejection of a recipient.
+    pub(super) warning: Mutex<Option<String>>,
 }
 
 impl SmtpNotifier {
@@ -71,6 +74,7 @@ impl SmtpNotifier {
         check(session.command("DATA").await, false, "DATA")?;
         for error in rejected {
             warn!(server = %self.server, %error, "mail is sent to the other recipients");
+            *self.warning.lock().unwrap_or_else(PoisonError::into_inner) = Some(format!("not all got a mail: {error}"));
         }
         Ok(session)
     }
@@ -117,5 +121,9 @@ impl Notifier for SmtpNotifier {
             drop(session.quit().await);
             Ok(None)
         })
+    }
+
+    fn take_warning(&self) -> Option<String> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }

@@ -289,3 +289,13 @@ async fn token_is_kept_and_renewed_with_server() {
     fs::write(directory.path().join("client-secret"), "wrong").unwrap();
     assert!(error().await.contains("401 Unauthorized: {\"error\":\"invalid_client\"}"), "{}", error().await);
 }
+
+#[tokio::test]
+async fn rejected_recipient_is_a_warning_with_server() {
+    let (directory, port) = (directory(), free_port());
+    let Some(_server) = start(directory.path(), port, "none") else { return };
+    let notifier = plain(port, &["reject@example.org", "oncall@example.org"]);
+    notifier.deliver(&examples::finding()).await.unwrap();
+    assert!(notifier.take_warning().unwrap().contains("recipient reject@example.org: 550"));
+    assert_eq!(notifier.take_warning(), None);
+}

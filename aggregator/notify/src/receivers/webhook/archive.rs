@@ -46,7 +46,7 @@ impl Service for AlertWebhook {
             let id = uuid(&items.iter().map(|item| &*item.id).collect::<Vec<_>>().join(","));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let Request { headers, body } = Request::signed(&id.to_string(), body, self.signer.as_ref(), now);
-            self.destination.send(self.destination.client.post().headers(headers).body(body)).await?.accepted()?;
+            self.destination.send(self.destination.client.post().headers(headers).body(body)).await?;
             Ok(Vec::new())
         })
     }

@@ -21,22 +21,14 @@ pub(crate) struct Destination {
     pub(crate) error: Option<Template>,
 }
 
-/// A response with status 2xx.
-#[derive(Debug, Default)]
-pub(super) struct Response {
-    /// Null if it is not JSON.
-    pub(super) body: Value,
-    pub(super) error: Option<String>,
-}
-
 impl Destination {
-    /// Sends a request once.
-    pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Response, DeliveryError> {
+    /// Sends a request once, and returns the response if it is JSON. An error in it is a rejection, as status 400 is.
+    pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Value, DeliveryError> {
         if let Some(tokens) = &self.id_tokens {
             request = request.bearer_auth(tokens.get().await.map_err(|error| DeliveryError::retryable(false, error))?);
         }
         let response = self.client.send(request.header(CONTENT_TYPE, &self.content_type)).await?;
-        let Some(error) = &self.error else { return Ok(Response::default()) };
+        let Some(error) = &self.error else { return Ok(Value::Null) };
         let text = read_text(response).await?;
         let start = text.trim_start().chars().take("<!doctype html".len()).collect::<String>().to_ascii_lowercase();
         if start == "<!doctype html" || start.starts_with("<html") {
@@ -48,14 +40,9 @@ impl Destination {
         // A response that lacks the keys of an error reports none.
         let error = error.render(&json!({"response": body, "text": text})).unwrap_or_default();
         let error: String = error.trim().chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect();
-        let error = (!error.is_empty()).then(|| format!("{} reported: {error}", self.client.target()));
-        Ok(Response { body, error })
-    }
-}
-
-impl Response {
-    /// Fails as for status 400 if the service has reported an error.
-    pub(super) fn accepted(self) -> Result<Value, DeliveryError> {
-        self.error.map_or(Ok(self.body), |error| Err(DeliveryError::Permanent { source: anyhow::Error::msg(error) }))
+        if error.is_empty() {
+            return Ok(body);
+        }
+        Err(DeliveryError::Permanent { source: anyhow!("{} reported: {error}", self.client.target()) })
     }
 }

@@ -5,11 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use ring::hmac;
+use serde_json::Value;
 use tiercel_alert::Text;
 use tiercel_http_client::RequestBuilder;
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
-use super::destination::{Destination, Response};
+use super::destination::Destination;
 use super::message::{Body, Request, Signer};
 use super::updates::Updates;
 use crate::message::{Alerts, Template};
@@ -42,7 +43,7 @@ impl<B: fmt::Debug + Send + Sync> Receiver for Webhook<B> {
 }
 
 impl Webhook<Notifications> {
-    async fn request(&self, request: RequestBuilder, notification: &Notification) -> Result<Response, DeliveryError> {
+    async fn request(&self, request: RequestBuilder, notification: &Notification) -> Result<Value, DeliveryError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let Notifications { signer, body, .. } = &self.body;
         let Request { headers, body } = Request::new(notification, body.render(notification), signer.as_ref(), now);
@@ -55,19 +56,13 @@ impl Webhook<Notifications> {
         let url = updates.url(client, notification);
         let url = url.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
         let first = Notification { thread: None, ..notification.clone() };
-        self.request(client.post_to(url), &first).await?.accepted().map(drop)
+        self.request(client.post_to(url), &first).await.map(drop)
     }
 
     /// Sends a new message, in a thread if the notification has one, and returns its reference.
     async fn create(&self, notification: &Notification) -> Result<Option<Text>, DeliveryError> {
         let new = Notification { reference: None, ..notification.clone() };
-        let response = match self.request(self.destination.client.post(), &new).await? {
-            // Otherwise the first message of the thread was deleted.
-            Response { error: Some(error), .. } if notification.thread.is_none() => {
-                return Err(DeliveryError::retryable(false, anyhow::Error::msg(error)));
-            }
-            response => response.accepted()?,
-        };
+        let response = self.request(self.destination.client.post(), &new).await?;
         Ok(self.body.updates.as_ref().and_then(|updates| updates.reference(&response)))
     }
 }
@@ -117,7 +112,7 @@ impl Archive for Webhook<Template> {
         Box::pin(async {
             let body = self.body.render(&Alerts::new(alerts));
             let body = body.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
-            self.destination.send(self.destination.client.post().body(body)).await?.accepted()?;
+            self.destination.send(self.destination.client.post().body(body)).await?;
             Ok(Vec::new())
         })
     }
