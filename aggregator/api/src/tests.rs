@@ -586,6 +586,27 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
 }
 
 #[actix_web::test]
+async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
+    let server = TestServer::open(0, None);
+    let key = LinkKey([7; 32]);
+    let init = Command::InitCluster { cluster_id: uuid::Uuid::from_u128(1), format: 3, link_key: key.clone() };
+    server.cluster.state.lock().unwrap().apply(init);
+    server.cluster.admit(1);
+    let action = LinkAction::AcknowledgeGroup { fingerprints: vec![0xfeed, 0xdead] };
+    let link =
+        ActionLink { receiver: "chat".into(), notification: NotificationId(1), expires_at: NOW.plus_ms(1), action };
+    let click = async || {
+        let request = server.stranger().post(format!("{}/actions/{}", server.url, link.sign(&key)));
+        request.header("content-type", "application/x-www-form-urlencoded").body("note=").send().await.unwrap();
+        server.get("/api/v1/findings").await.1["findings"][0]["status"].take()
+    };
+    assert_eq!(click().await, "acknowledged");
+    let resolve = json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
+    server.operator().post(format!("{}/api/v1/findings/status", server.url)).json(&resolve).send().await.unwrap();
+    assert_eq!(click().await, "resolved");
+}
+
+#[actix_web::test]
 async fn invalid_silences_are_rejected() {
     let server = TestServer::open(0, None);
     let post = async |path: &str, matchers: Value, ends_at: &str| {

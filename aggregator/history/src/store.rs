@@ -23,6 +23,8 @@ const CACHE_BYTES: usize = 16 << 20;
 
 /// Limit for encoded alerts in one page for an archive, in bytes.
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
+/// A page for more than a thousand alerts has this much for each: twice the usual size.
+const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ArchivePage {
@@ -30,6 +32,8 @@ pub struct ArchivePage {
     pub alerts: Vec<ArchiveAlert>,
     /// The last alert that was read; `None` if there was none.
     pub through: Option<ArchiveCursor>,
+    /// Whether it has reached the limit of alerts or of bytes.
+    pub is_full: bool,
 }
 
 /// Recent blocks and the index in a database, older blocks in segments. Totals and series are cached in memory.
@@ -282,8 +286,7 @@ impl Store {
         after: Option<ArchiveCursor>,
         alerts_max: usize,
     ) -> Result<ArchivePage, HistoryError> {
-        // The first page has one alert, so that every later gap in the numbers counts as missed.
-        let alerts_max = if after.is_none() { 1 } else { alerts_max };
+        let bytes_max = ARCHIVE_PAGE_BYTES_MAX.max(alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES));
         let start = after.map_or((0, 0, 0), |after| (after.received_at.0, after.log_index, after.offset));
         let Snapshot { blocks, segments, .. } = self.snapshot()?;
         // The block that contains the cursor starts before it.
@@ -301,8 +304,8 @@ impl Store {
                 page.alerts.extend(readable(row.to_archive_alert()));
                 page.through = Some(row.archive_cursor());
                 bytes += row.body.len();
-                if page.alerts.len() >= alerts_max || bytes >= ARCHIVE_PAGE_BYTES_MAX {
-                    return Ok(page);
+                if page.alerts.len() >= alerts_max || bytes >= bytes_max {
+                    return Ok(ArchivePage { is_full: true, ..page });
                 }
             }
         }

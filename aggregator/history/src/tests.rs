@@ -368,9 +368,8 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     evicted.for_each(|n| assert_eq!(store.get(&alert_id(n, 0), &Filter::default()).unwrap(), None));
 
     let (mut after, mut archived) = (None, 0);
-    while let ArchivePage { through: Some(through), alerts } = store.read_after(after, 100).unwrap() {
-        // The cluster computes the missed alerts from these numbers, beginning with the second page.
-        assert!(after.is_some() || alerts.len() == 1);
+    while let ArchivePage { through: Some(through), alerts, .. } = store.read_after(after, 100).unwrap() {
+        assert!(alerts.len() <= 100);
         archived += alerts.len();
         after = Some(through);
     }

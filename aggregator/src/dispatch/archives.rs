@@ -12,7 +12,7 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::{ArchivePage, History};
-use tiercel_notify::{Batching, DeliveryError, RejectedAlert, store_or_give_up};
+use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_give_up};
 use tiercel_raft::Cluster;
 use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
 use tokio::time::sleep;
@@ -118,8 +118,8 @@ impl ArchiveWorker {
         let receiver = self.name.clone();
         let (after, accepted) =
             self.cluster.read(|state| (state.archives().get(&receiver).map(|it| it.cursor), state.counters().accepted));
-        if after.is_none() && !archive.gets_earlier_alerts() {
-            let through = ArchiveCursor { received_at: self.added_at, number: accepted, ..ArchiveCursor::default() };
+        if after.is_none() {
+            let Some(through) = self.first_cursor(&*archive, accepted).await? else { return Ok(POLL_INTERVAL) };
             return self.commit(ArchivedBatch { receiver, after, through, archived: 0, rejected: 0 }).await;
         }
         let Batching { alerts_max, interval } = archive.batching();
@@ -129,11 +129,12 @@ impl ArchiveWorker {
         if is_small && !interval.is_zero() && self.must_wait(&self.read(after, 1).await?.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
-        let ArchivePage { alerts, through: Some(through) } = self.read(after, self.batch_alerts_max).await? else {
+        let ArchivePage { alerts, through: Some(through), is_full } = self.read(after, self.batch_alerts_max).await?
+        else {
             self.succeeded(&[]);
             return Ok(POLL_INTERVAL);
         };
-        if alerts.len() < self.batch_alerts_max && self.must_wait(&alerts, interval) {
+        if !is_full && self.must_wait(&alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
         let given_up = match store_or_give_up(&*archive, &alerts).await {
@@ -149,7 +150,7 @@ impl ArchiveWorker {
                 return Ok(self.failed(after, &source));
             }
         };
-        self.batch_alerts_max = self.batch_alerts_max * 2;
+        self.batch_alerts_max *= 2;
         self.succeeded(&given_up);
         let read = alerts.len() as u64;
         if after.is_some_and(|after| through.number > after.number + read) {
@@ -158,6 +159,17 @@ impl ArchiveWorker {
         }
         let rejected = given_up.len() as u64;
         self.commit(ArchivedBatch { receiver, after, through, archived: read.saturating_sub(rejected), rejected }).await
+    }
+
+    /// Returns the position before the first alert of a new archive, so that every later gap counts as missed. `None` while
+    /// the history is empty.
+    async fn first_cursor(&self, archive: &dyn Archive, accepted: u64) -> anyhow::Result<Option<ArchiveCursor>> {
+        let at = |received_at, number| ArchiveCursor { received_at, number, ..ArchiveCursor::default() };
+        if !archive.gets_earlier_alerts() {
+            return Ok(Some(at(self.added_at, accepted)));
+        }
+        let oldest = self.read(None, 1).await?.through;
+        Ok(oldest.map(|it| at(UnixMillis(it.received_at.0.saturating_sub(1)), it.number.saturating_sub(1))))
     }
 
     /// Whether a batch that is not full has to wait for further alerts.

@@ -602,13 +602,13 @@ fn each_leaf_changes_the_result_or_is_named() {
             *leaf = match &*leaf {
                 Value::Bool(value) => (!value).into(),
                 Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
-                other => other.as_str().unwrap().into(),
-            };
-            if let Some(text) = leaf.as_str() {
                 // The last letter, because several schemes of a URL mean the same.
-                let at = text.rfind(|next: char| next.is_ascii_alphanumeric()).unwrap_or_default();
-                *leaf = format!("{}z{}", &text[..at], &text[at..]).into();
-            }
+                Value::String(text) => {
+                    let at = text.rfind(|next: char| next.is_ascii_alphanumeric()).unwrap_or_default();
+                    format!("{}z{}", &text[..at], &text[at..]).into()
+                }
+                Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
+            };
             // A value that means the same as ours needs no note, but the other one does.
             let (result, report) = import(&changed);
             let report = report + &report_before;

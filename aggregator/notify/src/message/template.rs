@@ -184,7 +184,7 @@ impl Template {
 fn render_each(templates: &BTreeMap<String, Template>, alert: &serde_json::Value) -> Value {
     let values = templates.iter().filter_map(|(name, template)| {
         let value = template.render(alert).inspect_err(|error| warn!(name, error, "failed to render label")).ok()?;
-        (!value.is_empty()).then(|| (name.as_str(), value))
+        (!value.is_empty()).then_some((name.as_str(), value))
     });
     Value::from_pairs(values)
 }

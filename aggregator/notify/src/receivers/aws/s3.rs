@@ -31,7 +31,7 @@ pub(crate) struct S3Config {
     prefix: String,
     /// Whether the bucket is in the path instead of the host name. Default: true with `url`, otherwise false.
     force_path_style: Option<bool>,
-    /// An object is written when it has this many alerts. Default: 10000.
+    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
     batch_size: Option<NonZeroUsize>,
     /// A smaller one is written when its first alert has waited for this time. Default: 30s.
     batch_interval: Option<TimeSpan>,

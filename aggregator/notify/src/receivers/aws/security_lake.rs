@@ -32,7 +32,7 @@ pub(crate) struct SecurityLakeConfig {
     prefix: String,
     /// The account whose alerts these are, or `external`.
     account_id: String,
-    /// An object is written when it has this many alerts. Default: 10000.
+    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
     batch_size: Option<NonZeroUsize>,
     /// A smaller one is written when its first alert has waited for this time. Default: 5m.
     batch_interval: Option<TimeSpan>,

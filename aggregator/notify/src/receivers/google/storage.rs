@@ -26,7 +26,7 @@ pub(crate) struct StorageConfig {
     /// Start of the names. They continue with date, hour and the ID of the first alert.
     #[serde(default)]
     prefix: String,
-    /// An object is written when it has this many alerts. Default: 10000.
+    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
     batch_size: Option<NonZeroUsize>,
     /// A smaller one is written when its first alert has waited for this time. Default: 30s.
     batch_interval: Option<TimeSpan>,
