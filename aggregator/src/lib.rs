@@ -9,4 +9,5 @@ pub mod http_input;
 pub mod ingest;
 pub mod metrics;
 pub mod no_quorum;
+mod progress;
 pub mod watchdog;

@@ -136,19 +136,28 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
     }
 }
 
-/// Starts a cluster with a receiver that works, one that rejects notifications, one that does not respond, and an archive.
-fn start_cluster(scratch: &Scratch, pki: &Pki, webhook: &WebhookReceiver, prometheus: SocketAddr) -> Cluster {
+/// Starts a cluster with a receiver that works, one that rejects notifications, one that is unreachable, one that hangs at
+/// `silent`, and an archive.
+fn start_cluster(
+    scratch: &Scratch,
+    pki: &Pki,
+    webhook: &WebhookReceiver,
+    [prometheus, silent]: [SocketAddr; 2],
+) -> Cluster {
     let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 600 };
     let settings = json!({
         "backup": { "interval": "1h", "directory": scratch.path(), "keep": 1 },
         "route": { "receiver": "working", "routes": [
-            { "matchers": ["priority = critical"], "receiver": "rejecting" },
+            { "matchers": ["priority = critical"], "receiver": "rejecting", "continue": true },
+            { "matchers": ["priority = critical"], "receiver": "hanging" },
             { "matchers": ["priority = error"], "receiver": "unreachable" },
         ]},
         "receivers": [
             { "name": "working", "webhook": { "url": webhook.url() } },
             // Prometheus responds with status 400, because the request contains no query.
             { "name": "rejecting", "webhook": { "url": format!("http://{prometheus}/api/v1/query") } },
+            // Its notifications fail, because their result is unknown.
+            { "name": "hanging", "delivery": "at_most_once", "webhook": { "url": format!("http://{silent}/"), "timeout": "1s" } },
             { "name": "unreachable", "webhook": { "url": "http://127.0.0.1:9/" } },
             { "name": "archive", "mode": "archive", "file": { "path": scratch.join("archive.jsonl") } },
         ],
@@ -200,7 +209,8 @@ fn alerts_and_dashboards_find_their_metrics() {
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
     let prometheus = free_address().unwrap();
-    let cluster = start_cluster(&scratch, &pki, &webhook, prometheus);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let cluster = start_cluster(&scratch, &pki, &webhook, [prometheus, silent.local_addr().unwrap()]);
     let page = cluster.metrics(0).unwrap();
     assert_eq!(missing(&page, &used_metrics(r"tiercel_aggregator_\w+")), [""; 0], "{page}");
 

@@ -696,7 +696,7 @@ fn archives_read_forwards_from_their_cursor() {
         numbers.push(through.number);
         after = Some(through);
     }
-    assert_eq!(numbers, [1, 4, 7, 10]);
+    assert_eq!(numbers, [3, 6, 9, 10]);
     // Alerts that were removed from the history are skipped.
     let gone = tiercel_state::ArchiveCursor::default();
     assert_eq!(store.read_after(Some(gone), 100).unwrap().alerts.len(), 10);

@@ -19,7 +19,7 @@ labels:
 annotations: {info: "{{ output }}"}
 body: |
   [{
-    "labels": {{ dict(alert | labels, **({"finding": key} if tiercel.fingerprint else {"group": key})) }},
+    "labels": {{ dict(dict(alert | labels, **(alerts | map("labels") | list | common)), **({"finding": key} if tiercel.fingerprint else {"group": key})) }},
     "annotations": {{ dict({"summary": title, "description": text}, **(alert | annotations)) }},
     "startsAt": {{ tiercel.first_seen }},
     "endsAt": {{ now() if event == "resolved" else now() | after(options.resolve_timeout) }}

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 
 use super::expired_claims::ExpiredClaims;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
-use crate::health;
+use crate::progress;
 
 /// Interval of checks for due notifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -247,7 +247,7 @@ impl Actor for Dispatcher {
         ctx.add_stream(WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged));
         ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| dispatcher.poll(ctx));
         // The workers run on the same thread.
-        health::report_progress(ctx, self.claim_store.cluster.components().clone(), "dispatcher");
+        progress::report(ctx, self.claim_store.cluster.components().clone(), "dispatcher");
     }
 }
 

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext as _, Context};
-use tiercel_health::{Component, Components, LOSS_SHOWN, State};
+use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_state::{Admission, Batch, Command, Item, Origin, Sender};
@@ -19,9 +18,6 @@ use crate::ingest::Parser;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An actor whose thread does nothing else for this long is stuck. A message takes milliseconds.
-const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// The writer of the history may need seconds to apply the retention.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,22 +28,6 @@ const FATAL_ROUNDS_MAX: u32 = 5;
 const HISTORY: &str = "history";
 
 const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has the reason";
-
-/// Reports the progress of an actor for as long as it exists and its thread runs.
-pub(crate) fn report_progress<A: Actor<Context = Context<A>>>(
-    ctx: &Context<A>,
-    components: Components,
-    name: &'static str,
-) {
-    // A timer of the actor would keep it alive after its last address is gone.
-    let actor = ctx.address().downgrade();
-    actix::spawn(async move {
-        while actor.upgrade().is_some() {
-            components.progress(name, ACTOR_TIMEOUT);
-            tokio::time::sleep(ROUND_INTERVAL).await;
-        }
-    });
-}
 
 /// Runs until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {

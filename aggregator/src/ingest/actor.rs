@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::batcher::{Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency};
 use super::proposer::Proposer;
 use super::stats::{Counts, add};
-use crate::health;
+use crate::progress;
 
 /// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is full, the agent is
 /// asked to retry later.
@@ -106,7 +106,7 @@ impl Actor for BatcherActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MESSAGES_MAX);
-        health::report_progress(ctx, self.proposer.cluster.components().clone(), "batcher");
+        progress::report(ctx, self.proposer.cluster.components().clone(), "batcher");
     }
 
     /// The actor has a thread of its own.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::SharedConfig;
 use tiercel_notify::Receivers;
-use tiercel_state::{Command, Content, Counters, FailureReason, Route, State};
+use tiercel_state::{Command, Content, Counters, Route, State};
 
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
@@ -37,23 +37,18 @@ fn notification_arrives_once_and_is_recorded() {
 }
 
 #[test]
-fn failure_is_repeated_and_rejection_is_not() {
+fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
     run(async {
         let mut bench = Bench::new(1);
-        let receiver = Receiver::new([Behaviour::Fail, Behaviour::Reject]);
+        let receiver = Receiver::new([Behaviour::Reject, Behaviour::Fail]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["first"]).await, Answer::Ack(1));
-        counters_when(&bench, 1, "a failure", |sums| sums.retries == 1).await;
-        assert_eq!(agent.send(2, &["second"]).await, Answer::Ack(2));
-        let counters =
-            counters_when(&bench, 1, "both ends", |sums| sums.delivered == 1 && sums.failed_total() == 1).await;
-        assert_eq!(counters.failed.get(&FailureReason::Rejected), Some(&1));
-        let seen = receiver.seen();
-        assert_eq!(seen.len(), 3);
-        assert_eq!((seen[0].id, seen[0].attempt), (seen[2].id, 1));
-        assert_eq!((seen[2].attempt, seen[2].possible_duplicate), (2, false), "a known failure is no possible repeat");
+        let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
+        assert_eq!((counters.retries, counters.failed_total()), (2, 0));
+        let seen: Vec<_> = receiver.seen().iter().map(|seen| (seen.attempt, seen.possible_duplicate)).collect();
+        assert_eq!(seen, [(1, false), (2, false), (3, false)], "a known failure is no possible repeat");
     });
 }
 
@@ -86,11 +81,11 @@ fn rejections_in_a_row_slow_the_attempts_down() {
         let rules: Vec<String> = (0..64).map(|number| format!("rule {number}")).collect();
         let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
         assert_eq!(agent.send(1, &rules).await, Answer::Ack(64));
-        counters_when(&bench, 1, "rejections", |sums| sums.failed_total() >= 3).await;
-        // Shorter than the shortest pause: without pauses, all notifications would have failed by now.
+        counters_when(&bench, 1, "rejections", |sums| sums.retries >= 3).await;
+        // Shorter than the shortest pause: without pauses, all notifications would have been attempted by now.
         tokio::time::sleep(Duration::from_millis(700)).await;
-        let dead = bench.node(1).cluster.counters().failed_total();
-        assert!(dead < 32, "{dead} failed at once");
+        assert!(receiver.seen().len() < 32, "{} were attempted at once", receiver.seen().len());
+        assert_eq!(bench.node(1).cluster.counters().failed_total(), 0);
     });
 }
 

@@ -160,7 +160,7 @@ outputs:
     hostport: url
     endpoint: {/loki/api/v1/push: "", else: path url}
     tenant: tenant
-    format: {json: format=json, else: format=text}
+    format: {json: format=json, text: ""}
     user: basic_auth.username
     apikey: secret basic_auth.password_file
     extralabels: labels labels

@@ -187,7 +187,7 @@ pub struct LocalAttempts {
     pub delivered: u64,
     /// Failed and will be retried.
     pub retryable: u64,
-    /// Failed permanently.
+    /// Rejected by the receiver.
     pub permanent: u64,
 }
 

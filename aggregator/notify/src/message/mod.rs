@@ -115,13 +115,19 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
                 alerts.push(alert);
                 continue;
             }
-            // Of the others, the notification has only rule, resource and the labels of the group.
+            // Of the others, the notification has only rule, resource and the labels of the group. Custom fields, which have no
+            // class in their names, are part of what all findings of a spread say.
+            let fields = spread["alert"]["output_fields"].as_object().into_iter().flatten();
+            let fields = fields
+                .filter(|(name, _)| !name.contains('.'))
+                .chain(envelope["group"].as_object().into_iter().flatten());
+            let fields: serde_json::Map<_, _> = fields.map(|(name, value)| (name.clone(), value.clone())).collect();
             let output = [&spread["rule"], resource].map(|text| text.as_str().unwrap_or_default()).join(" on ");
             let id = Uuid::new_v5(&Uuid::nil(), output.as_bytes()).simple().to_string();
             alerts.push(json!({
                 "rule": spread["rule"], "priority": spread["priority"], "source": spread["alert"]["source"],
                 "hostname": envelope["group"]["hostname"], "tags": spread["alert"].get("tags").unwrap_or(&json!([])),
-                "output": output, "output_fields": envelope["group"],
+                "output": output, "output_fields": fields,
                 "tiercel": {"fingerprint": id, "first_seen": envelope["first_seen"]},
             }));
         }

@@ -627,6 +627,21 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
 }
 
 #[actix_web::test]
+async fn group_has_the_labels_that_its_findings_share() {
+    let mut notification = examples::group();
+    let Content::Group(group) = &mut notification.content else { unreachable!("it is a group") };
+    let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
+    *fields = ["cluster", "k8s.pod.name"].map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into()))).into();
+    let (url, seen) = serve();
+    let (_secrets, receivers) =
+        from_example(preset("alertmanager"), &url, &["labels: {cluster: '{{ output_fields.cluster }}'}"]);
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
+    let labels = serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
+    let found = ["cluster", "eventsource", "tags", "k8s_pod_name"].map(|name| labels[name].as_str());
+    assert_eq!(found, [Some("a"), Some("syscall"), Some("T1555,host"), None]);
+}
+
+#[actix_web::test]
 async fn labels_and_bodies_can_be_overridden() {
     let (url, seen) = serve();
     let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();

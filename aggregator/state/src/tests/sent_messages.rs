@@ -101,6 +101,8 @@ fn group_events(script: &str) -> String {
             events.push(format!("{at} {} {key}", format!("{event:?}").split(' ').next().unwrap()));
             run(&mut state, &format!("{at} claim {id}"), &mut String::new());
             run(&mut state, &format!("{at} sent {id}/1 G"), &mut String::new());
+            let findings = state.findings_in_message("chat", group.key);
+            assert!(findings.len() > 1 && findings == group.fingerprints, "{findings:?}");
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
         state = restored(&state);

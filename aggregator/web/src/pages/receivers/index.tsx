@@ -174,7 +174,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
         <dd>{count(local_attempts.delivered)}</dd>
         <dt>Attempts to be retried</dt>
         <dd>{count(local_attempts.retryable)}</dd>
-        <dt>Failed permanently</dt>
+        <dt>Rejected attempts</dt>
         <dd>{count(local_attempts.permanent)}</dd>
       </dl>
       <div class="pending">

@@ -1,0 +1,23 @@
+//! Tells the health model that an actor is running.
+
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext as _, Context};
+use tiercel_health::Components;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// An actor whose thread does nothing else for this long is stuck. A message takes milliseconds.
+const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Reports the progress of an actor for as long as it exists and its thread runs.
+pub(crate) fn report<A: Actor<Context = Context<A>>>(ctx: &Context<A>, components: Components, name: &'static str) {
+    // A timer of the actor would keep it alive after its last address is gone.
+    let actor = ctx.address().downgrade();
+    actix::spawn(async move {
+        while actor.upgrade().is_some() {
+            components.progress(name, ACTOR_TIMEOUT);
+            tokio::time::sleep(INTERVAL).await;
+        }
+    });
+}
