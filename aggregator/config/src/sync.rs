@@ -27,7 +27,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than a submission waits for the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-const COMPONENT: &str = "config";
+/// The name in the health model.
+pub const COMPONENT: &str = "config";
 
 /// Starts both tasks, which end with `stop`. Must be called inside a tokio runtime.
 pub fn start(

@@ -71,6 +71,10 @@ impl Archive for FilteredArchive {
         self.archive.batching()
     }
 
+    fn take_warning(&self) -> Option<String> {
+        self.archive.take_warning()
+    }
+
     fn selects(&self, alert: &ArchiveAlert) -> bool {
         self.matchers.iter().all(|matcher| matcher.matches(&alert.alert))
     }

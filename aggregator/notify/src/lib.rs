@@ -83,7 +83,7 @@ pub trait Notifier: Receiver {
         notification.event == NotificationEvent::Alert
     }
 
-    /// Returns, once, who has missed a notification that others got.
+    /// Returns, once, what went wrong although a notification was delivered: a recipient was rejected, or a template failed.
     fn take_warning(&self) -> Option<String> {
         None
     }
@@ -110,6 +110,11 @@ pub trait Archive: Receiver {
 
     fn batching(&self) -> Batching {
         Batching::default()
+    }
+
+    /// Returns, once, what a stored alert lacks.
+    fn take_warning(&self) -> Option<String> {
+        None
     }
 
     /// Whether it is to get this alert.

@@ -165,11 +165,15 @@ pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
 
 /// Builds a receiver with the name `test` from the other keys of its entry.
 pub(crate) fn receivers(entry: &str) -> Receivers {
+    try_receivers(entry).unwrap_or_else(|errors| panic!("{errors}"))
+}
+
+pub(crate) fn try_receivers(entry: &str) -> Result<Receivers, String> {
     let text = format!("- {{name: test, {entry}}}");
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
     let (receivers, _) = registry::build(&mut document, &entries, None);
-    document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}"))
+    document.finish(Some(receivers)).map_err(|errors| errors.to_string())
 }
 
 /// Builds an archive from its options in JSON.

@@ -152,6 +152,9 @@ impl ArchiveWorker {
         };
         self.batch_alerts_max *= 2;
         self.succeeded(&given_up);
+        if let Some(warning) = archive.take_warning() {
+            self.cluster.components().warn(&self.component, &warning, LOSS_SHOWN);
+        }
         let read = alerts.len() as u64;
         if after.is_some_and(|after| through.number > after.number + read) {
             let reason = "it has missed alerts that the history of the leader lacks";

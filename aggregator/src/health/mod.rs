@@ -56,6 +56,9 @@ impl Monitor {
     async fn round(&mut self) {
         let health = self.cluster.health();
         self.update_history();
+        if let Some(warning) = self.parser.custom_data().take_warning() {
+            self.cluster.components().warn(tiercel_aggregator_config::sync::COMPONENT, &warning, LOSS_SHOWN);
+        }
         self.update_receivers(&health);
         self.warn_of_dead_letters();
         self.outages.update(health.components_of_cluster(self.cluster.node()));

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_notify::AlertTemplate;
-use tracing::warn;
 
 /// As `customfields`, `customtags`, `templatedfields` and `bracketreplacer` of falcosidekick.
 #[derive(Debug, Clone, Default)]
@@ -27,15 +26,19 @@ impl CustomData {
             && self.bracket_replacer.is_none()
     }
 
+    /// Returns, once, why an alert lacks a templated field.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.templated_fields.iter().find_map(|(_, template)| template.take_warning())
+    }
+
     /// Replaces fields of the same name. Fields and tags stay sorted.
     pub(super) fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {
             set(alert, name, value.clone());
         }
         for (name, template) in &self.templated_fields {
-            match template.render(alert) {
-                Ok(value) => set(alert, name, value.into()),
-                Err(error) => warn!(field = &**name, error, "failed to render template of field"),
+            if let Some(value) = template.render(name, alert) {
+                set(alert, name, value.into());
             }
         }
         if let Some(replacer) = &self.bracket_replacer {

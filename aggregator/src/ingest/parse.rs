@@ -53,6 +53,10 @@ impl Parser {
         Self { custom: Arc::new(custom), ..self }
     }
 
+    pub(crate) fn custom_data(&self) -> &CustomData {
+        &self.custom
+    }
+
     /// Number of alerts whose host name was replaced by the name of their agent.
     pub fn replaced_hostnames(&self) -> u64 {
         self.replaced_hostnames.load(Ordering::Relaxed)

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::SharedConfig;
 use tiercel_notify::Receivers;
-use tiercel_state::{Command, Content, Counters, Route, State};
+use tiercel_state::{Command, Content, Counters, FailureReason, Route, State};
 
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
@@ -49,6 +49,24 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
         let seen: Vec<_> = receiver.seen().iter().map(|seen| (seen.attempt, seen.possible_duplicate)).collect();
         assert_eq!(seen, [(1, false), (2, false), (3, false)], "a known failure is no possible repeat");
+        assert!(receiver.seen().iter().all(|seen| seen.id == receiver.seen()[0].id));
+    });
+}
+
+#[test]
+fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
+    run(async {
+        let mut bench = Bench::new(1);
+        let receiver = Receiver::rejecting("poison");
+        bench.start_with(1, receiver.receivers()).await;
+        bench.leader().await;
+        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["poison"]).await, Answer::Ack(1));
+        counters_when(&bench, 1, "a rejection", |sums| sums.retries >= 1).await;
+        assert_eq!(agent.send(2, &["second"]).await, Answer::Ack(2));
+        let counters =
+            counters_when(&bench, 1, "both ends", |sums| sums.delivered == 1 && sums.failed_total() == 1).await;
+        assert_eq!(counters.failed.get(&FailureReason::Rejected), Some(&1));
     });
 }
 

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tiercel_alert::Text;
 use tiercel_notify::{DeliveryError, Notifier, Receivers};
-use tiercel_state::Notification;
+use tiercel_state::{Content, Notification};
 
 /// Result of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,12 +30,18 @@ pub(crate) enum Behaviour {
 pub(crate) struct Receiver {
     script: Arc<Mutex<VecDeque<Behaviour>>>,
     seen: Arc<Mutex<Vec<Notification>>>,
+    rejected_rule: Option<&'static str>,
 }
 
 impl Receiver {
     /// Creates a receiver that follows the script, and then accepts all notifications.
     pub(crate) fn new(script: impl IntoIterator<Item = Behaviour>) -> Self {
-        Self { script: Arc::new(Mutex::new(script.into_iter().collect())), seen: Arc::default() }
+        Self { script: Arc::new(Mutex::new(script.into_iter().collect())), ..Self::default() }
+    }
+
+    /// Creates a receiver that rejects all findings of one rule.
+    pub(crate) fn rejecting(rule: &'static str) -> Self {
+        Self { rejected_rule: Some(rule), ..Self::default() }
     }
 
     /// Returns the receivers of one node, with this one as `hook`.
@@ -65,6 +71,10 @@ impl Notifier for Receiver {
     fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         self.seen.lock().expect("no test holds it").push(notification.clone());
         let behaviour = self.script.lock().expect("no test holds it").pop_front().unwrap_or(Behaviour::Take);
+        let behaviour = match &notification.content {
+            Content::Finding(finding) if Some(&*finding.alert.rule) == self.rejected_rule => Behaviour::Reject,
+            Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => behaviour,
+        };
         let source = anyhow::anyhow!("as the test wants");
         async move {
             match behaviour {

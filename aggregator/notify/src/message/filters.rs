@@ -63,7 +63,7 @@ fn label(alerts: &serde_json::Value, name: &str) -> String {
 }
 
 /// `shorten(100)`: limits a text to a number of characters. A shortened text ends with `…`.
-fn shorten(text: &str, chars_max: usize) -> String {
+pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
     if text.chars().count() <= chars_max {
         return text.to_owned();
     }

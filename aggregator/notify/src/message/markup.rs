@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::Value;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -21,6 +22,16 @@ impl Markup {
             Self::Plain => text.to_owned(),
             Self::Markdown => escape_markdown(text),
             Self::Html => escape_html(text),
+        }
+    }
+
+    /// Escapes all texts in a value.
+    pub(crate) fn escape_all(self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.escape(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.escape_all(item)),
+            Value::Object(entries) => entries.values_mut().for_each(|item| self.escape_all(item)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
     }
 }

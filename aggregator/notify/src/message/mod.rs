@@ -13,12 +13,12 @@ use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
 use uuid::Uuid;
 
-pub(crate) use filters::word;
+pub(crate) use filters::{shorten, word};
 use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::escape_html;
 pub use template::AlertTemplate;
-pub(crate) use template::{Globals, MessageTemplates, Template, output_fields, warn_fallback};
+pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, Warning, output_fields};
 
 /// Values above this length get a row of their own.
 const SHORT_CHARS_MAX: usize = 40;
@@ -92,11 +92,15 @@ impl Message {
         }
     }
 
-    /// Escapes the texts for people. The keys of the document stay as they are.
+    /// Escapes the texts for people, and the values that whoever triggers an alert chooses. `alert` and `alerts` stay as they
+    /// are.
     fn escape(&mut self, markup: Markup) {
         let fields = self.fields.iter_mut().flat_map(|field| [&mut field.name, &mut field.value]);
         for text in fields.chain([&mut self.title, &mut self.text]).chain(&mut self.status) {
             *text = markup.escape(text);
+        }
+        for key in ["output", "output_fields", "hostname"] {
+            self.document.get_mut(key).into_iter().for_each(|value| markup.escape_all(value));
         }
     }
 }

@@ -4,14 +4,15 @@
 //! body is always valid JSON. `filters` has the filters besides those of Jinja.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use minijinja::value::{Serde, Value};
-use minijinja::{Environment, escape_formatter};
+use minijinja::{Environment, UndefinedBehavior, escape_formatter};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tiercel_alert::Alert;
 use tiercel_config::closest;
+use tiercel_http_client::OptionError;
 use tiercel_state::Notification;
 use tracing::warn;
 
@@ -30,11 +31,38 @@ const SUBJECT: &str = "subject";
 const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
 
+/// The error for a template that `body` leaves out.
+pub(crate) const UNUSED: &str = "has no effect, because `body` does not use it";
+
 /// A compiled template.
 #[derive(Debug)]
 pub(crate) struct Template {
     environment: Environment<'static>,
     name: &'static str,
+    warning: Warning,
+}
+
+/// The last thing that went wrong although a message was sent, until the health model takes it. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Warning(Arc<Mutex<Option<String>>>);
+
+impl Warning {
+    pub(crate) fn set(&self, reason: String) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+    }
+
+    pub(crate) fn take(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Returns the result of a template, or keeps its error.
+    fn unless_rendered(&self, name: &str, rendered: Result<String, String>) -> Option<String> {
+        let keep = |error| {
+            warn!(name, error, "failed to render template");
+            self.set(format!("the template for `{name}` has failed, and was not used: {error}"));
+        };
+        rendered.map_err(keep).ok()
+    }
 }
 
 /// What the templates of a preset have besides their variables.
@@ -92,7 +120,10 @@ impl Template {
     /// Compiles a template for the value that a service reports as an error. Its variables are `response`, as JSON, and
     /// `text`.
     pub(crate) fn response(source: &str) -> Result<Self, String> {
-        Self::compile::<()>(TEXT, source, &Globals::default(), &[])
+        let mut template = Self::options(source, &Globals::default())?;
+        // A response that lacks the keys of an error reports none.
+        template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+        Ok(template)
     }
 
     /// Compiles a template for plain text about an archived alert.
@@ -135,11 +166,13 @@ impl Template {
         });
         filters::add(&mut environment);
         environment.add_global("options", Serde(&globals.options));
+        let warning = Warning::default();
         for (name, templates) in globals.mappings.clone() {
-            environment.add_filter(name, move |Serde(alert): Serde<serde_json::Value>| render_each(&templates, &alert));
+            let warning = warning.clone();
+            environment.add_filter(name, move |Serde(alert)| render_each(&templates, &alert, &warning));
         }
         environment.add_template_owned(name, source.to_owned()).map_err(|error| error.to_string())?;
-        let template = Self { environment, name };
+        let template = Self { environment, name, warning };
         for example in examples {
             template.check_variables(example)?;
             template.render(example)?;
@@ -179,11 +212,21 @@ impl Template {
         }
         Ok(text)
     }
+
+    /// As [`Self::render`], for a part that a message can do without. `name` is its key in the configuration.
+    pub(crate) fn render_or_warn(&self, name: &str, variables: &impl Serialize) -> Option<String> {
+        self.warning.unless_rendered(name, self.render(variables))
+    }
+
+    /// Returns, once, why the template or one of its labels was not used.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.warning.take()
+    }
 }
 
-fn render_each(templates: &BTreeMap<String, Template>, alert: &serde_json::Value) -> Value {
+fn render_each(templates: &BTreeMap<String, Template>, alert: &serde_json::Value, warning: &Warning) -> Value {
     let values = templates.iter().filter_map(|(name, template)| {
-        let value = template.render(alert).inspect_err(|error| warn!(name, error, "failed to render label")).ok()?;
+        let value = warning.unless_rendered(name, template.render(alert))?;
         (!value.is_empty()).then_some((name.as_str(), value))
     });
     Value::from_pairs(values)
@@ -198,9 +241,14 @@ impl AlertTemplate {
         Template::compile(TEXT, source, &Globals::default(), &[document_of(&examples::archived(1).alert)]).map(Self)
     }
 
-    /// Returns the text, without white space at both ends.
-    pub fn render(&self, alert: &Alert) -> Result<String, String> {
-        self.0.render(&document_of(alert)).map(|text| text.trim().to_owned())
+    /// Returns the text of the field `name`, without white space at both ends; `None` if the template fails.
+    pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
+        self.0.render_or_warn(name, &document_of(alert)).map(|text| text.trim().to_owned())
+    }
+
+    /// Returns, once, why the template has failed.
+    pub fn take_warning(&self) -> Option<String> {
+        self.0.take_warning()
     }
 }
 
@@ -226,36 +274,53 @@ fn example_messages() -> Vec<Message> {
     examples::all().iter().map(|example| Message::new(example, Some("https://tiercel.example.org"))).collect()
 }
 
-/// Templates that every message can have. A template that fails is replaced by the default text: a notification is never
-/// lost because of it.
-#[derive(Debug, Default)]
+/// The body of a notification, with the templates for its variables `title` and `text`. A template that fails is replaced by
+/// the default: a notification is never lost because of it.
+#[derive(Debug)]
 pub(crate) struct MessageTemplates {
-    pub(crate) title: Option<Template>,
-    pub(crate) text: Option<Template>,
-    /// The format of the service, for which both were compiled.
-    pub(crate) markup: Markup,
+    body: Template,
+    title: Option<Template>,
+    text: Option<Template>,
+    /// The format of the service.
+    markup: Markup,
     /// For links to the web UI.
-    pub(crate) external_url: Option<String>,
+    external_url: Option<String>,
 }
 
 impl MessageTemplates {
-    pub(crate) fn render(&self, notification: &Notification) -> Message {
-        let mut message = Message::new(notification, self.external_url.as_deref());
-        let render = |template: &Option<Template>| {
-            let rendered = template.as_ref()?.render(&message);
-            rendered.inspect_err(|error| warn_fallback(notification, error)).ok()
+    pub(crate) fn compile(
+        body: &str,
+        [title, text]: [Option<&str>; 2],
+        globals: &Globals,
+        markup: Markup,
+        external_url: Option<&str>,
+    ) -> Result<Self, OptionError> {
+        let used = Template::variables(body);
+        let body = Template::json(body, globals).map_err(|reason| OptionError { key: "body", reason })?;
+        let compile = |key, source: Option<&str>| match source {
+            Some(_) if !used.contains(key) => Err(OptionError { key, reason: UNUSED.to_owned() }),
+            _ => {
+                source.map(|it| Template::markup(it, markup)).transpose().map_err(|reason| OptionError { key, reason })
+            }
         };
-        let title = render(&self.title);
-        let text = render(&self.text);
+        let (title, text) = (compile("title", title)?, compile("text", text)?);
+        Ok(Self { body, title, text, markup, external_url: external_url.map(str::to_owned) })
+    }
+
+    /// Returns the body; `None` if its template fails.
+    pub(crate) fn render(&self, notification: &Notification) -> Option<String> {
+        let mut message = Message::new(notification, self.external_url.as_deref());
+        let render = |name, template: &Option<Template>| template.as_ref()?.render_or_warn(name, &message);
+        let (title, text) = (render("title", &self.title), render("text", &self.text));
         message.escape(self.markup);
         message.title = title.unwrap_or(message.title);
         message.text = text.unwrap_or(message.text);
-        message
+        self.body.render_or_warn("body", &message)
     }
-}
 
-pub(crate) fn warn_fallback(notification: &Notification, error: &str) {
-    warn!(receiver = &*notification.receiver, error, "failed to render template, using the default text");
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.title.iter().chain(&self.text).chain([&self.body]).find_map(Template::take_warning)
+    }
 }
 
 #[cfg(test)]
@@ -299,10 +364,20 @@ mod tests {
     }
 
     #[test]
-    fn failed_template_is_replaced_by_the_default_text() {
-        let text = Template::text("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}").unwrap();
-        let templates = MessageTemplates { text: Some(text), ..MessageTemplates::default() };
-        let notification = Notification { attempt: 3, ..examples::finding() };
-        assert_eq!(templates.render(&notification).text, Message::new(&notification, None).text);
+    fn failed_template_is_replaced_by_the_default_text_and_reported_once() {
+        let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
+        let templates = MessageTemplates::compile("{{ text }}", [None, text], &Globals::default(), Markup::Plain, None);
+        let (templates, notification) = (templates.unwrap(), Notification { attempt: 3, ..examples::finding() });
+        assert_eq!(templates.take_warning(), None);
+        assert_eq!(templates.render(&notification).unwrap(), format!("{:?}", Message::new(&notification, None).text));
+        assert!(templates.take_warning().unwrap().starts_with("the template for `text` has failed"));
+        assert_eq!(templates.take_warning(), None);
+    }
+
+    #[test]
+    fn numbers_that_json_lacks_can_be_rendered() {
+        let fields = vec![("ratio".into(), tiercel_alert::FieldValue::Float(f64::NAN))];
+        let alert = Alert { fields, ..Alert::clone(&examples::archived(1).alert) };
+        assert_eq!(AlertTemplate::compile("a{{ output_fields.ratio }}").unwrap().render("a", &alert).unwrap(), "a");
     }
 }

@@ -9,7 +9,7 @@
 //!   topic: {about: Topic., default: alerts}    # required without `default`
 //! path: /publish                               # if the configured URL has none; or `url` for a service with one address
 //! headers: {X-Token: "{{ options.token }}"}
-//! markup: markdown                             # or `html`: `title`, `text`, `fields` and `status` are escaped for it
+//! markup: markdown                             # or `html`: texts and values are escaped for it
 //! body: |                                      # variables: see `Message`; with `mode: archive`: `alerts`
 //!   {"topic": {{ options.topic }}, "text": {{ text }}}
 //! labels: {rule: "{{ rule }}"}                 # for the filter of this name; also `annotations`; users can add their own
@@ -31,10 +31,10 @@ use serde_json::json;
 use tiercel_config::{Document, Located, Section};
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError, Url, read_secret};
 
-use crate::message::{Globals, Markup, MessageTemplates, Template, percent_encode};
+use crate::message::{Globals, Markup, MessageTemplates, Template, UNUSED, percent_encode};
 use crate::options::{BuiltReceiver, Context, Kind, Mode, properties};
 use crate::receivers::batches::BatchReceiver;
-use crate::receivers::webhook::{AlertWebhook, Body, Destination, Notifications, UpdateOptions, Updates, Webhook};
+use crate::receivers::webhook::{AlertWebhook, Destination, Notifications, UpdateOptions, Updates, Webhook};
 
 macro_rules! presets {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../../presets/", $name, ".yaml")))),*] };
@@ -267,8 +267,7 @@ impl Preset {
         let in_body = |reason| OptionError { key: "body", reason };
         match (self.file.mode, context.mode) {
             (PresetMode::Archive, _) => {
-                let is_text = destination.content_type.starts_with("text/");
-                let body = Template::archive(source, globals, is_text).map_err(in_body)?;
+                let body = Template::archive(source, globals, self.is_text()).map_err(in_body)?;
                 Ok(BuiltReceiver::Archive(Arc::new(Webhook { destination, body })))
             }
             (PresetMode::Both, Mode::Archive) => {
@@ -276,35 +275,36 @@ impl Preset {
                 Ok(BatchReceiver::build(AlertWebhook { destination, signer: None, body, batch_size: 1 }, Mode::Archive))
             }
             (PresetMode::Notify, _) | (PresetMode::Both, Mode::Notify) => {
-                let body = Template::json(source, globals).map_err(in_body)?;
-                let body = self.notifications(body, &globals.options, given, context)?;
+                let texts = TEXTS.map(|(key, _)| given.get(key).map(String::as_str));
+                let templates =
+                    MessageTemplates::compile(source, texts, globals, self.file.markup, context.external_url)?;
+                let body = self.notifications(templates, &globals.options)?;
                 Ok(BuiltReceiver::Notifier(Box::new(Webhook { destination, body })))
             }
         }
     }
 
+    fn is_text(&self) -> bool {
+        self.file.content_type.starts_with("text/")
+    }
+
+    /// Whether a body is rendered without the filter `name`.
+    fn does_without(&self, name: &str, body: &str, globals: &Globals) -> bool {
+        let mut globals = globals.clone();
+        globals.mappings.remove(name);
+        Template::json(body, &globals).is_ok() || Template::archive(body, &globals, self.is_text()).is_ok()
+    }
+
     fn notifications(
         &self,
-        body: Template,
+        templates: MessageTemplates,
         options: &BTreeMap<String, String>,
-        given: &BTreeMap<String, String>,
-        context: &Context<'_>,
     ) -> Result<Notifications, OptionError> {
-        let text = |key: &'static str| {
-            let source = given.get(key).map(|source| Template::markup(source, self.file.markup));
-            source.transpose().map_err(|reason| OptionError { key, reason })
-        };
-        let texts = MessageTemplates {
-            title: text("title")?,
-            text: text("text")?,
-            markup: self.file.markup,
-            external_url: context.external_url.map(str::to_owned),
-        };
         let updates = self.file.update.as_ref().filter(|_| options.get("send_resolved").is_none_or(|it| it == "true"));
         let updates = updates.map(Updates::new).transpose().map_err(|reason| OptionError { key: "update", reason })?;
         let secret = options.get("webhook_secret").filter(|secret| !secret.is_empty());
         let webhook_key = secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
-        Ok(Notifications { signer: None, body: Body::Template { body, texts }, updates, webhook_key })
+        Ok(Notifications { signer: None, templates: Some(templates), updates, webhook_key })
     }
 }
 
@@ -353,10 +353,18 @@ impl Kind for Preset {
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
         let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
+        let overridden: Vec<_> =
+            self.mappings().map(|(name, _)| name).filter(|name| given.contains_key(*name)).collect();
         let mappings = self.mappings().map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
         let mappings = mappings.collect();
-        let given = given.into_iter().filter_map(|(key, text)| Some((key, document.read(&text)?))).collect();
+        let given: BTreeMap<String, String> =
+            given.into_iter().filter_map(|(key, text)| Some((key, document.read(&text)?))).collect();
         let globals = Globals { options: self.values(document, section, &given)?, mappings };
+        for name in overridden {
+            if given.get("body").is_some_and(|body| self.does_without(name, body, &globals)) {
+                document.error_in(section, name, format!("{UNUSED}; print it with `alert | {name}`"));
+            }
+        }
         let built = self.receiver(http, &globals, &given, context);
         built.map_err(|OptionError { key, reason }| document.error_in(section, key, reason)).ok()
     }
@@ -374,7 +382,8 @@ impl Kind for Preset {
         });
         properties(&mut schema).extend(shared);
         let options = self.keys().into_iter().map(|(name, about)| {
-            let types = if about == MAPPING { json!("object") } else { json!(["string", "integer", "boolean"]) };
+            let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
+            let types = if is_mapping { json!("object") } else { json!(["string", "integer", "boolean"]) };
             (name, json!({"description": about, "type": types}))
         });
         properties(&mut schema).extend(options);

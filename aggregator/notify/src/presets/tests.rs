@@ -620,6 +620,13 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
         assert_eq!(answered(preset(name), success).await, Ok(()), "{name}");
         assert!(answered(preset(name), failure).await.is_err_and(|error| error.contains("why")), "{name}");
     }
+    for (name, ..) in cases {
+        for response in ["", "{}", "OK"] {
+            assert_eq!(answered(preset(name), response).await, Ok(()), "{name}: {response}");
+        }
+    }
+    let nonsense = answered(preset("openobserve"), r#"{"status": 200}"#).await;
+    assert!(nonsense.is_err_and(|error| error.contains("an unexpected response")));
     for preset in all() {
         let result = answered(preset, "\n<!DOCTYPE html><title>Log in</title>").await;
         assert!(result.is_err_and(|error| error.contains("a web page")), "{}", preset.name);
@@ -639,6 +646,51 @@ async fn group_has_the_labels_that_its_findings_share() {
     let labels = serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
     let found = ["cluster", "eventsource", "tags", "k8s_pod_name"].map(|name| labels[name].as_str());
     assert_eq!(found, [Some("a"), Some("syscall"), Some("T1555,host"), None]);
+}
+
+#[actix_web::test]
+async fn label_that_fails_is_left_out_and_reported() {
+    let (url, seen) = serve();
+    let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"/7\") }}'}";
+    let loki = archive("loki", &format!("url: '{url}', {labels}"));
+    testing::store(&*loki, [6]).await.unwrap();
+    assert_eq!(loki.take_warning(), None);
+    testing::store(&*loki, [7]).await.unwrap();
+    assert_eq!(seen.lock().unwrap().len(), 2);
+    assert!(loki.take_warning().unwrap().starts_with("the template for `team` has failed"));
+}
+
+#[test]
+fn template_that_an_own_body_leaves_out_is_an_error() {
+    for (name, key, value, used) in [
+        ("slack", "title", "a", "title"),
+        ("teams", "text", "a", "text"),
+        ("webhook", "text", "a", "text"),
+        ("alertmanager", "annotations", "{a: b}", "alert | annotations"),
+        ("loki", "labels", "{a: b}", "alerts[0] | labels"),
+    ] {
+        let errors = |body: &str| {
+            let entry = format!("{name}: {{url: 'http://a', {key}: {value}, body: '{body}'}}");
+            testing::try_receivers(&entry).err().unwrap_or_default()
+        };
+        assert_eq!(errors(&format!("{{{{ {used} }}}}")), "");
+        assert!(errors(&format!(r#"{{"{key}": 1}}"#)).contains("has no effect"), "{name}");
+    }
+}
+
+#[actix_web::test]
+async fn values_in_an_own_body_are_escaped_for_the_service() {
+    let (url, seen) = serve();
+    let body = "body: '[{{ output }}, {{ output_fields.a }}, {{ hostname }}, {{ alert.output }}]'";
+    let (_secrets, receivers) = from_example(preset("teams"), &url, &[body]);
+    let mut notification = examples::finding();
+    let Content::Finding(finding) = &mut notification.content else { unreachable!("it is a finding") };
+    let alert = Arc::make_mut(&mut finding.alert);
+    (alert.output, alert.hostname) = ("[a](b)".into(), "*c*".into());
+    alert.fields = vec![("a".into(), tiercel_alert::FieldValue::Text("<d>".into()))];
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
+    let body: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
+    assert_eq!(body, json!([r"\[a\](b)", r"\<d\>", r"\*c\*", "[a](b)"]));
 }
 
 #[actix_web::test]

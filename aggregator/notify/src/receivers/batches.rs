@@ -253,6 +253,13 @@ pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     DeliveryError::Retryable { after: retry_after, may_have_arrived, source: error.into() }
 }
 
+/// Checks the option `batch_size` of a service that gets alerts at once.
+pub(crate) fn request_size(size: Option<NonZeroUsize>, default: usize) -> Result<usize, OptionError> {
+    let (size, alerts_max) = (size.map_or(default, NonZeroUsize::get), Batching::default().alerts_max);
+    let too_large = || OptionError { key: "batch_size", reason: format!("expected at most {alerts_max}") };
+    (size <= alerts_max).then_some(size).ok_or_else(too_large)
+}
+
 /// Checks the options `batch_size` and `batch_interval` of an object store.
 pub(crate) fn object_batching(
     (size, interval): (Option<NonZeroUsize>, Option<TimeSpan>),
@@ -322,6 +329,7 @@ mod tests {
         };
         assert_eq!(batching("webhook", ""), (100, 0));
         assert_eq!(batching("webhook", ", batch_size: 500"), (1_000, 0));
+        assert_eq!(request_size(NonZeroUsize::new(1_001), 1).unwrap_err().reason, "expected at most 1000");
         assert_eq!(batching("s3", ", bucket: b"), (10_000, 30));
         assert_eq!(batching("gcp_storage", ", bucket: b, batch_size: 5, batch_interval: 10m"), (5, 600));
     }

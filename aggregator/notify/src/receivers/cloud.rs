@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use std::{env, fmt, fs};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use oauth2::AccessToken;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential, StaticEnv};
 use ring::rand::SystemRandom;
@@ -69,6 +71,26 @@ impl Environment {
 impl fmt::Debug for Environment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Environment").finish_non_exhaustive()
+    }
+}
+
+/// A token, with the time until which it is used. Only one caller loads the next one.
+#[derive(Debug, Default)]
+pub(super) struct TokenCache(tokio::sync::Mutex<Option<(AccessToken, Instant)>>);
+
+impl TokenCache {
+    /// `load` returns a new token, and how long to keep it.
+    pub(super) async fn get(
+        &self,
+        load: impl Future<Output = anyhow::Result<(String, Duration)>>,
+    ) -> anyhow::Result<String> {
+        let mut cached = self.0.lock().await;
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token.secret().clone());
+        }
+        let (token, kept) = load.await?;
+        *cached = Some((AccessToken::new(token.clone()), Instant::now() + kept));
+        Ok(token)
     }
 }
 

@@ -2,20 +2,19 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use oauth2::basic::{BasicClient, BasicTokenResponse};
 use oauth2::{
-    AccessToken, AuthType, ClientId, ClientSecret, HttpRequest, HttpResponse, RefreshToken, RequestTokenError, Scope,
+    AuthType, ClientId, ClientSecret, HttpRequest, HttpResponse, RefreshToken, RequestTokenError, Scope,
     TokenResponse as _, TokenUrl,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{HttpOptions, OptionError, read_secret};
-use tokio::sync::Mutex;
 
-use super::cloud::Environment;
+use super::cloud::{Environment, TokenCache};
 
 /// A token is replaced this long before it expires.
 const MARGIN: Duration = Duration::from_mins(2);
@@ -43,8 +42,7 @@ pub(crate) struct OAuthOptions {
 pub(super) struct OAuthTokenSource {
     options: OAuthOptions,
     environment: Environment,
-    /// With the time until which it is used.
-    cached: Mutex<Option<(AccessToken, Instant)>>,
+    cached: TokenCache,
 }
 
 impl OAuthOptions {
@@ -57,24 +55,30 @@ impl OAuthOptions {
         http.client(&[]).map_err(|error| error.reason).map_err(failed("oauth2.ca_file"))?;
         read_secret(&self.client_secret_file).map_err(failed("oauth2.client_secret_file"))?;
         self.refresh_token_file.as_deref().map(read_secret).transpose().map_err(failed("oauth2.refresh_token_file"))?;
-        Ok(OAuthTokenSource { options: self, environment: Environment::of_receiver(&http), cached: Mutex::default() })
+        Ok(OAuthTokenSource {
+            options: self,
+            environment: Environment::of_receiver(&http),
+            cached: TokenCache::default(),
+        })
     }
 }
 
 impl OAuthTokenSource {
     pub(super) async fn get(&self) -> anyhow::Result<String> {
-        let mut cached = self.cached.lock().await;
-        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return Ok(token.secret().clone());
-        }
+        self.cached.get(self.load()).await.context("failed to get an access token")
+    }
+
+    async fn load(&self) -> anyhow::Result<(String, Duration)> {
         // Providers support only one of both.
         let response = match self.request(AuthType::BasicAuth).await {
-            Err(_) => self.request(AuthType::RequestBody).await,
-            response => response,
+            Ok(response) => response,
+            Err(first) => self.request(AuthType::RequestBody).await.map_err(|second| {
+                let [first, second] = [first, second].map(|error| format!("{error:#}"));
+                if first == second { anyhow!(first) } else { anyhow!("{first}; with the secret in the body: {second}") }
+            })?,
         };
-        let response = response.context("failed to get an access token")?;
         let kept = response.expires_in().unwrap_or_default().min(Duration::from_hours(1)).saturating_sub(MARGIN);
-        Ok(cached.insert((response.access_token().clone(), Instant::now() + kept)).0.secret().clone())
+        Ok((response.access_token().secret().clone(), kept))
     }
 
     async fn request(&self, auth_type: AuthType) -> anyhow::Result<BasicTokenResponse> {

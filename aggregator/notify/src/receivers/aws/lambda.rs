@@ -8,10 +8,10 @@ use serde::Deserialize;
 use tiercel_http_client::{HttpOptions, Method, OptionError, read_text};
 
 use super::client::{AwsClient, AwsOptions, region_of};
-use crate::DeliveryError;
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documents};
+use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documents, request_size};
+use crate::{Batching, DeliveryError};
 
 /// Invokes an AWS Lambda function and waits for its result. The event is an array of alerts or, with `mode: notify`, a
 /// notification. If the function fails, it is invoked again.
@@ -20,7 +20,7 @@ use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documen
 pub(crate) struct LambdaConfig {
     /// Name or ARN of the function.
     function_name: String,
-    /// The most alerts in one event. With 1, the event is the alert instead of an array. Default: 1000.
+    /// The most alerts in one event, up to 1000. With 1, the event is the alert instead of an array. Default: 1000.
     batch_size: Option<NonZeroUsize>,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -44,7 +44,7 @@ impl ReceiverConfig for LambdaConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.aws.client("lambda", region_of(&self.function_name), None, http)?;
         let batch_size = match (context.mode, self.batch_size) {
-            (Mode::Archive, size) => size.map_or(usize::MAX, NonZeroUsize::get),
+            (Mode::Archive, size) => request_size(size, Batching::default().alerts_max)?,
             (Mode::Notify, None) => 1,
             (Mode::Notify, Some(_)) => {
                 return Err(OptionError { key: "batch_size", reason: "only archives have batches".to_owned() });

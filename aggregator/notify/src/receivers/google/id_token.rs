@@ -1,13 +1,12 @@
 //! ID tokens of a service account (https://google.aip.dev/auth/4116), which `reqsign` lacks.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Request;
-use oauth2::AccessToken;
 use reqsign_core::crypto::CryptoProvider as _;
 use reqsign_google::ServiceAccount;
 use schemars::JsonSchema;
@@ -15,11 +14,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tiercel_http_client::{HttpOptions, OptionError};
 use tiercel_state::UnixMillis;
-use tokio::sync::Mutex;
 
 use super::client::{CredentialsFile, METADATA_HOST, TokenSource};
 use crate::message::percent_encode;
-use crate::receivers::cloud::{Environment, Ring};
+use crate::receivers::cloud::{Environment, Ring, TokenCache};
 
 /// A token is valid for an hour, but the metadata service keeps it until a few minutes before the end.
 const KEPT: Duration = Duration::from_mins(3);
@@ -37,7 +35,7 @@ pub(crate) struct IdTokenOptions {
 pub(crate) struct IdTokenSource {
     access_tokens: TokenSource,
     audience: String,
-    cached: Mutex<Option<(AccessToken, Instant)>>,
+    cached: TokenCache,
 }
 
 impl IdTokenOptions {
@@ -57,17 +55,11 @@ impl IdTokenOptions {
 
 impl IdTokenSource {
     pub(super) fn new(access_tokens: TokenSource, audience: String) -> Self {
-        Self { access_tokens, audience, cached: Mutex::default() }
+        Self { access_tokens, audience, cached: TokenCache::default() }
     }
 
     pub(crate) async fn get(&self) -> anyhow::Result<String> {
-        let mut cached = self.cached.lock().await;
-        if let Some((token, _)) = cached.as_ref().filter(|(_, loaded_at)| loaded_at.elapsed() < KEPT) {
-            return Ok(token.secret().clone());
-        }
-        let token = self.load().await.context("failed to get an ID token")?;
-        *cached = Some((AccessToken::new(token.clone()), Instant::now()));
-        Ok(token)
+        self.cached.get(async { Ok((self.load().await?, KEPT)) }).await.context("failed to get an ID token")
     }
 
     async fn load(&self) -> anyhow::Result<String> {

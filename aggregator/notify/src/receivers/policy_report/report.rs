@@ -3,10 +3,16 @@
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, Priority};
 
+use crate::message::shorten;
 use crate::receivers::batches::Item;
 
 /// etcd stores objects of up to 1.5 MiB.
 const RESULTS_BYTES_MAX: usize = 1_000_000;
+
+/// Limits for the texts of a result, so that one long command line does not remove all others.
+const MESSAGE_CHARS_MAX: usize = 2_000;
+const PROPERTY_CHARS_MAX: usize = 256;
+const PROPERTIES_MAX: usize = 50;
 
 /// The property by which a later alert replaces the result of its finding.
 const FINGERPRINT: &str = "tiercel.fingerprint";
@@ -48,8 +54,9 @@ fn result(item: &Item) -> Value {
         Priority::Error => ("fail", "high"),
         Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
     };
-    let fields = alert.fields.iter().filter_map(|(name, _)| Some((name.to_string(), text(alert, name)?.into())));
-    let mut properties: Map<String, Value> = fields.collect();
+    let property = |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
+    let fields = alert.fields.iter().filter_map(|(name, _)| property(name));
+    let mut properties: Map<String, Value> = fields.take(PROPERTIES_MAX).collect();
     properties.insert("hostname".to_owned(), (*alert.hostname).into());
     properties.insert(FINGERPRINT.to_owned(), item.key.as_str().into());
     let pod = text(alert, "k8s.pod.name").zip(namespace(alert));
@@ -62,7 +69,7 @@ fn result(item: &Item) -> Value {
         "rule": &*alert.rule,
         "result": result,
         "severity": severity,
-        "message": &*alert.output,
+        "message": shorten(&alert.output, MESSAGE_CHARS_MAX),
         "timestamp": {"seconds": alert.time.0 / 1_000_000_000, "nanos": alert.time.0 % 1_000_000_000},
         "properties": properties,
         "resources": Vec::from_iter(pod),
@@ -70,5 +77,5 @@ fn result(item: &Item) -> Value {
 }
 
 fn text(alert: &Alert, field: &str) -> Option<String> {
-    Some(alert.field(field)?.texts().join(",")).filter(|text| !text.is_empty())
+    Some(shorten(&alert.field(field)?.texts().join(","), PROPERTY_CHARS_MAX)).filter(|text| !text.is_empty())
 }

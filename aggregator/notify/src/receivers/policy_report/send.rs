@@ -1,17 +1,22 @@
 //! Reads a report, adds alerts, and writes it back.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tiercel_http_client::{HttpClient, Method, RequestError, read_text};
+use tokio::time::Instant;
 
 use super::report;
 use crate::receivers::batches::{Item, ItemError, Service, retryable};
 use crate::{Batching, DeliveryError};
 
 const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
+
+/// After this time, further namespaces are left to the next attempt. One that times out would start again with the first.
+const NAMESPACES_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Reports {
@@ -71,23 +76,34 @@ impl Service for Reports {
 
     /// Each write of a report is up to a megabyte in etcd.
     fn batching(&self) -> Batching {
-        Batching { interval: std::time::Duration::from_secs(10), ..Batching::default() }
+        Batching { interval: Duration::from_secs(10), ..Batching::default() }
     }
 
     fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let mut by_namespace: BTreeMap<Option<String>, Vec<&Item>> = BTreeMap::new();
-            items.iter().for_each(|item| by_namespace.entry(report::namespace(&item.alert)).or_default().push(item));
+            let started = Instant::now();
+            let mut by_namespace: BTreeMap<Option<String>, Vec<usize>> = BTreeMap::new();
+            for (index, item) in items.iter().enumerate() {
+                by_namespace.entry(report::namespace(&item.alert)).or_default().push(index);
+            }
+            let at = |indexes: &[usize]| indexes.iter().map(|index| &items[*index]).collect::<Vec<_>>();
             let mut others = by_namespace.remove(&None).unwrap_or_default();
-            for (namespace, items) in by_namespace {
-                if !self.add(namespace.as_deref(), &items).await? {
-                    others.extend(items);
+            let mut deferred = Vec::new();
+            for (namespace, indexes) in by_namespace {
+                if started.elapsed() > NAMESPACES_TIMEOUT {
+                    deferred.extend(indexes);
+                } else if !self.add(namespace.as_deref(), &at(&indexes)).await? {
+                    others.extend(indexes);
                 }
             }
             if !others.is_empty() {
-                self.add(None, &others).await?;
+                self.add(None, &at(&others)).await?;
             }
-            Ok(Vec::new())
+            let reason = "the API server is too slow for the reports of so many namespaces";
+            Ok(deferred
+                .into_iter()
+                .map(|index| ItemError { index, reason: reason.to_owned(), retryable: true })
+                .collect())
         })
     }
 }

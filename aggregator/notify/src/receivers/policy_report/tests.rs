@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use actix_web::HttpResponse;
 use expect_test::expect;
 use serde_json::{Value, json};
 use tiercel_alert::{FieldValue, Fingerprint};
@@ -116,8 +117,35 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
 
     let large = [7, 8, 9].map(|sequence| {
         let mut alert = alert(sequence, sequence.into(), "shop");
-        Arc::make_mut(&mut alert.alert).output = "<".repeat(100_000).into();
+        Arc::make_mut(&mut alert.alert).output = "<".repeat(200_000).into();
         alert
     });
     assert_eq!(store(&large).await.unwrap(), []);
+    assert_eq!(call(Method::GET, reports, json!({})).await["items"][0]["summary"]["warn"], 3);
+}
+
+#[actix_web::test]
+async fn slow_server_gets_the_report_of_each_namespace_once() {
+    let (written, now) = (Arc::new(Mutex::new(Vec::new())), Arc::new(tokio::sync::Notify::new()));
+    let (keep, slow_down) = (written.clone(), now.clone());
+    let url = testing::serve(0, move |request, _| {
+        if request.method() == "GET" {
+            return HttpResponse::NotFound().finish();
+        }
+        keep.lock().unwrap().push(request.path().split('/').nth(5).unwrap().to_owned());
+        slow_down.notify_one();
+        HttpResponse::Created().finish()
+    });
+    let archive = testing::archive("policy_report", &format!("url: '{url}', timeout: 60s"));
+    let alerts = [alert(1, 1, "a"), alert(2, 2, "b"), alert(3, 3, "c")];
+    let wait = async {
+        now.notified().await;
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(21)).await;
+        tokio::time::resume();
+    };
+    let (first, ()) = tokio::join!(archive.store(&alerts), wait);
+    assert!(first.unwrap_err().to_string().contains("too slow"));
+    assert_eq!(archive.store(&alerts).await.unwrap(), []);
+    assert_eq!(*written.lock().unwrap(), ["a", "b", "c"]);
 }

@@ -93,7 +93,7 @@ impl SmtpConfig {
             html: Template::html(include_str!("mail.html")).expect("a test renders this template"),
             external_url: external_url.map(str::to_owned),
         };
-        Ok(SmtpNotifier { server, hello: self.hello, encryption, credentials, templates, warning: None.into() })
+        Ok(SmtpNotifier { server, hello: self.hello, encryption, credentials, templates, warning: Default::default() })
     }
 }
 

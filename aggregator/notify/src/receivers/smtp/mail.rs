@@ -5,7 +5,7 @@ use lettre::message::{Mailbox, MultiPart, SinglePart};
 use tiercel_state::Notification;
 use uuid::Uuid;
 
-use crate::message::{Message, Template, warn_fallback};
+use crate::message::{Message, Template};
 
 /// Without the number of alerts, which differs between the notifications of a finding.
 pub(super) const DEFAULT_SUBJECT: &str = "{{ priority }}: {{ rule }}{% if hostname %} on {{ hostname }}{% endif %}";
@@ -29,13 +29,10 @@ impl MailTemplates {
     /// same message, which does not exist: this is sufficient for mail programs to connect them.
     pub(super) fn render(&self, notification: &Notification) -> lettre::Message {
         let message = Message::new(notification, self.external_url.as_deref());
-        let render = |template: &Template| {
-            template.render(&message).inspect_err(|error| warn_fallback(notification, error)).ok()
-        };
-        let subject = render(&self.subject).unwrap_or_else(|| message.title.clone());
-        let text = render(&self.text).unwrap_or_else(|| message.text.clone());
+        let subject = self.subject.render_or_warn("subject", &message).unwrap_or_else(|| message.title.clone());
+        let text = self.text.render_or_warn("text", &message).unwrap_or_else(|| message.text.clone());
         let mut body = MultiPart::alternative().singlepart(SinglePart::plain(text));
-        if let Some(html) = render(&self.html) {
+        if let Some(html) = self.html.render_or_warn("html", &message) {
             body = body.singlepart(SinglePart::html(html));
         }
         let id = |id: Uuid| format!("<{id}@{}>", self.from.email.domain());

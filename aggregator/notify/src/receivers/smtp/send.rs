@@ -1,7 +1,6 @@
 //! Sends a mail once.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -14,6 +13,7 @@ use tracing::warn;
 use super::config::Encryption;
 use super::mail::MailTemplates;
 use super::session::{Credentials, Reply, Session};
+use crate::message::{Template, Warning};
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{DeliveryError, Notifier, Receiver};
 
@@ -32,7 +32,7 @@ pub(super) struct SmtpNotifier {
     pub(super) credentials: Option<Credentials>,
     pub(super) templates: MailTemplates,
     /// The last rejection of a recipient.
-    pub(super) warning: Mutex<Option<String>>,
+    pub(super) warning: Warning,
 }
 
 impl SmtpNotifier {
@@ -74,7 +74,7 @@ impl SmtpNotifier {
         check(session.command("DATA").await, false, "DATA")?;
         for error in rejected {
             warn!(server = %self.server, %error, "mail is sent to the other recipients");
-            *self.warning.lock().unwrap_or_else(PoisonError::into_inner) = Some(format!("not all got a mail: {error}"));
+            self.warning.set(format!("not all got a mail: {error}"));
         }
         Ok(session)
     }
@@ -124,6 +124,7 @@ impl Notifier for SmtpNotifier {
     }
 
     fn take_warning(&self) -> Option<String> {
-        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
+        let MailTemplates { subject, text, html, .. } = &self.templates;
+        self.warning.take().or_else(|| [subject, text, html].into_iter().find_map(Template::take_warning))
     }
 }

@@ -10,11 +10,11 @@ use tiercel_http_client::{HttpOptions, OptionError};
 
 use super::archive::AlertWebhook;
 use super::destination::Destination;
-use super::message::{Body, Signer};
+use super::message::Signer;
 use super::send::{Notifications, Webhook};
 use crate::message::{Globals, Markup, MessageTemplates, Template};
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::BatchReceiver;
+use crate::receivers::batches::{BatchReceiver, request_size};
 use crate::receivers::google::IdTokenOptions;
 
 /// Headers of every notification.
@@ -37,10 +37,11 @@ pub(crate) struct WebhookConfig {
     pub(super) title: Option<String>,
     /// Template for the variable `text` of `body`.
     pub(super) text: Option<String>,
-    /// Format in which the service reads `title`, `text` and `fields` of `body`. They are escaped for it, so that a command
-    /// line cannot add links. For other variables, use the filter `escape_markdown` or `escape_html`. Default: `plain`.
+    /// Format in which the service reads texts. The variables `title`, `text`, `fields`, `output`, `output_fields` and
+    /// `hostname` of `body` are escaped for it, so that a command line cannot add links; `alert` and `alerts` are not. Default:
+    /// `plain`.
     pub(super) markup: Option<Markup>,
-    /// With `mode: archive`: the most alerts in one request. Above 1, the body is an array. Default: 1.
+    /// With `mode: archive`: the most alerts in one request, up to 1000. Above 1, the body is an array. Default: 1.
     pub(super) batch_size: Option<NonZeroUsize>,
     /// Sends an ID token of Google, as Cloud Run and Cloud Run functions require. Can have `audience` and `credentials_file`.
     pub(super) google_id_token: Option<IdTokenOptions>,
@@ -55,9 +56,7 @@ impl ReceiverConfig for WebhookConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let without_effect = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
-            Mode::Archive => {
-                vec![("title", self.title.is_some()), ("text", self.text.is_some()), ("markup", self.markup.is_some())]
-            }
+            Mode::Archive => self.message_keys().collect(),
         };
         if let Some((key, _)) = without_effect.into_iter().find(|(_, is_set)| *is_set) {
             return Err(OptionError {
@@ -68,7 +67,7 @@ impl ReceiverConfig for WebhookConfig {
         if context.mode == Mode::Notify {
             return Ok(BuiltReceiver::Notifier(Box::new(self.notifier(&http, context.external_url)?)));
         }
-        let batch_size = self.batch_size.map_or(1, NonZeroUsize::get);
+        let batch_size = request_size(self.batch_size, 1)?;
         let body = self.body.as_deref().map(|source| Template::archive_one(source, &Globals::default()));
         let body = body.transpose().map_err(|reason| OptionError { key: "body", reason })?;
         let webhook = AlertWebhook { destination: self.destination(&http)?, signer: self.signer()?, body, batch_size };
@@ -84,7 +83,7 @@ impl WebhookConfig {
     ) -> Result<Webhook<Notifications>, OptionError> {
         let destination = self.destination(http)?;
         let signer = self.signer()?;
-        let body = Notifications { signer, body: self.body(external_url)?, updates: None, webhook_key: None };
+        let body = Notifications { signer, templates: self.templates(external_url)?, updates: None, webhook_key: None };
         Ok(Webhook { destination, body })
     }
 
@@ -99,25 +98,20 @@ impl WebhookConfig {
         signer.map_err(|reason| OptionError { key: "secret_file", reason })
     }
 
-    fn body(self, external_url: Option<&str>) -> Result<Body, OptionError> {
-        let markup = self.markup.unwrap_or_default();
-        let compile = |key, source: Option<String>, compile: &dyn Fn(&str) -> Result<Template, String>| {
-            source.map(|source| compile(&source)).transpose().map_err(|reason| OptionError { key, reason })
+    fn templates(&self, external_url: Option<&str>) -> Result<Option<MessageTemplates>, OptionError> {
+        let Some(body) = &self.body else {
+            let key = self.message_keys().find_map(|(key, is_set)| is_set.then_some(key));
+            return key
+                .map_or(Ok(None), |key| Err(OptionError { key, reason: "expected `body`, which uses it".to_owned() }));
         };
-        let title = compile("title", self.title, &|source| Template::markup(source, markup))?;
-        let text = compile("text", self.text, &|source| Template::markup(source, markup))?;
-        match compile("body", self.body, &|source| Template::json(source, &Globals::default()))? {
-            Some(body) => {
-                let texts = MessageTemplates { title, text, markup, external_url: external_url.map(str::to_owned) };
-                Ok(Body::Template { body, texts })
-            }
-            None if title.is_some() || text.is_some() => {
-                let key = if title.is_some() { "title" } else { "text" };
-                Err(OptionError { key, reason: "expected `body`, which uses this template".to_owned() })
-            }
-            None if self.markup.is_some() => Err(OptionError { key: "markup", reason: "expected `body`".to_owned() }),
-            None => Ok(Body::Document),
-        }
+        let texts = [self.title.as_deref(), self.text.as_deref()];
+        MessageTemplates::compile(body, texts, &Globals::default(), self.markup.unwrap_or_default(), external_url)
+            .map(Some)
+    }
+
+    /// The keys for the body of a notification, each with whether it is set.
+    fn message_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        [("title", self.title.is_some()), ("text", self.text.is_some()), ("markup", self.markup.is_some())].into_iter()
     }
 }
 

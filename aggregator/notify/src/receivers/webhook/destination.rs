@@ -37,8 +37,9 @@ impl Destination {
             return Err(DeliveryError::retryable(false, error));
         }
         let body: Value = serde_json::from_str(&text).unwrap_or_default();
-        // A response that lacks the keys of an error reports none.
-        let error = error.render(&json!({"response": body, "text": text})).unwrap_or_default();
+        let error = error.render(&json!({"response": body, "text": text})).map_err(|error| {
+            DeliveryError::retryable(true, anyhow!("{} returned an unexpected response: {error}", self.client.target()))
+        })?;
         let error: String = error.trim().chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect();
         if error.is_empty() {
             return Ok(body);

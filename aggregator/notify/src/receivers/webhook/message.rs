@@ -1,4 +1,4 @@
-//! Body and headers of a request. The headers follow Standard Webhooks (https://www.standardwebhooks.com), with the
+//! The headers of a request. They follow Standard Webhooks (https://www.standardwebhooks.com), with the
 //! attempt in addition.
 
 use base64::Engine as _;
@@ -6,7 +6,6 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use tiercel_http_client::header::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::message::{MessageTemplates, Template, document, warn_fallback};
 use tiercel_state::Notification;
 
 /// Starts a secret in base64.
@@ -17,27 +16,6 @@ const SECRET_BYTES_MIN: usize = 16;
 
 /// During a rotation, the new and the old secret are in use.
 const SECRETS_MAX: usize = 2;
-
-/// How the body is made.
-#[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one for each receiver")]
-pub(crate) enum Body {
-    /// The JSON document of the notification.
-    Document,
-    /// Another JSON body.
-    Template { body: Template, texts: MessageTemplates },
-}
-
-impl Body {
-    /// Renders the body. If the template fails, it is the JSON document.
-    pub(super) fn render(&self, notification: &Notification) -> String {
-        let Self::Template { body, texts } = self else { return document::render(notification) };
-        body.render(&texts.render(notification)).unwrap_or_else(|error| {
-            warn_fallback(notification, &error);
-            document::render(notification)
-        })
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Request {

@@ -12,6 +12,5 @@ mod updates;
 pub(crate) use archive::AlertWebhook;
 pub(crate) use config::WebhookConfig;
 pub(crate) use destination::Destination;
-pub(crate) use message::Body;
 pub(crate) use send::{Notifications, Webhook};
 pub(crate) use updates::{UpdateOptions, Updates};

@@ -11,9 +11,9 @@ use tiercel_http_client::RequestBuilder;
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
 use super::destination::Destination;
-use super::message::{Body, Request, Signer};
+use super::message::{Request, Signer};
 use super::updates::Updates;
-use crate::message::{Alerts, Template};
+use crate::message::{Alerts, MessageTemplates, Template, document};
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
 /// Posts to one URL what `B` renders: notifications, or batches of alerts.
@@ -27,7 +27,8 @@ pub(crate) struct Webhook<B> {
 #[derive(Debug)]
 pub(crate) struct Notifications {
     pub(crate) signer: Option<Signer>,
-    pub(crate) body: Body,
+    /// Without them, and if they fail, the body is the JSON document of the notification.
+    pub(crate) templates: Option<MessageTemplates>,
     pub(crate) updates: Option<Updates>,
     pub(crate) webhook_key: Option<hmac::Key>,
 }
@@ -45,8 +46,10 @@ impl<B: fmt::Debug + Send + Sync> Receiver for Webhook<B> {
 impl Webhook<Notifications> {
     async fn request(&self, request: RequestBuilder, notification: &Notification) -> Result<Value, DeliveryError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let Notifications { signer, body, .. } = &self.body;
-        let Request { headers, body } = Request::new(notification, body.render(notification), signer.as_ref(), now);
+        let Notifications { signer, templates, .. } = &self.body;
+        let body = templates.as_ref().and_then(|templates| templates.render(notification));
+        let body = body.unwrap_or_else(|| document::render(notification));
+        let Request { headers, body } = Request::new(notification, body, signer.as_ref(), now);
         self.destination.send(request.headers(headers).body(body)).await
     }
 
@@ -83,8 +86,6 @@ impl Notifier for Webhook<Notifications> {
                     }
                     result => return result.map(|()| notification.reference.clone()),
                 }
-            } else if !is_alert {
-                return Ok(notification.reference.clone());
             }
             if updates.has_reply(notification) {
                 match self.create(notification).await {
@@ -101,6 +102,10 @@ impl Notifier for Webhook<Notifications> {
         notification.event == NotificationEvent::Alert || (is_supported && notification.reference.is_some())
     }
 
+    fn take_warning(&self) -> Option<String> {
+        self.body.templates.as_ref()?.take_warning()
+    }
+
     fn webhook_key(&self) -> Option<&hmac::Key> {
         self.body.webhook_key.as_ref()
     }
@@ -115,5 +120,9 @@ impl Archive for Webhook<Template> {
             self.destination.send(self.destination.client.post().body(body)).await?;
             Ok(Vec::new())
         })
+    }
+
+    fn take_warning(&self) -> Option<String> {
+        self.body.take_warning()
     }
 }
