@@ -336,7 +336,7 @@ outputs:
     prefix: prefix
     accountid: account_id={}
     interval: {"5": "", else: "- set `batch_interval`; the default is 5m"}
-    batchsize: {"1000": "", else: "- set `batch_size`; the default is 10000"}
+    batchsize: "- set `batch_size`; the default is 10000"
   aws.sqs:
     kind: sqs
     archive: true

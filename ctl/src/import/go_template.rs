@@ -242,6 +242,9 @@ mod tests {
         ] {
             assert_eq!(jinja(go, Dot::Notification).unwrap_err(), expected, "{go}");
         }
+        assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err(), ".");
+        assert_eq!(jinja("{{ .a | lower }}", Dot::Fields).unwrap_err(), "lower");
+        assert_eq!(jinja(r#"{{ printf "%s" .a }}"#, Dot::Fields).unwrap_err(), "printf");
         assert_eq!(jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event).unwrap_err(), "ge .Priority");
     }
 }

@@ -47,6 +47,7 @@ fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Inpu
         let name = service.value["image"].as_str().and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
         name == Some("falcosidekick")
     };
+    const INCOMPLETE: &str = "the file refers to variables; import the output of `docker compose config`";
     let services: Vec<_> = file.items("services").into_iter().filter(is_falcosidekick).collect();
     let [service] = &services[..] else {
         bail!("expected one service with the image falcosidekick, found {}", services.len())
@@ -60,10 +61,8 @@ fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Inpu
     if environment.value.is_array() {
         // The value of a name without `=` is in the environment of Compose.
         let pair = |item: &String| item.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let pairs = environment.list().into_iter().map(|item| pair(&item).unwrap_or((item, "${}".to_owned())));
-        variables = pairs.collect();
+        variables = environment.list().iter().map(pair).collect::<Option<_>>().context(INCOMPLETE)?;
     }
-    let is_complete = variables.iter().all(|(_, value)| !value.contains("${"));
-    anyhow::ensure!(is_complete, "the file refers to variables; import the output of `docker compose config`");
+    anyhow::ensure!(variables.iter().all(|(_, value)| !value.contains("${")), INCOMPLETE);
     Ok(Input::Variables(variables))
 }

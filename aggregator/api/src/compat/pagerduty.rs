@@ -64,6 +64,10 @@ fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
     };
     let mut fingerprints = Vec::new();
     api.view.read(&mut |state| fingerprints = state.findings_in_message(receiver, key));
+    if fingerprints.is_empty() {
+        // An error would make PagerDuty disable the subscription.
+        tracing::warn!(receiver, incident_key, "incident is too old, the status of its findings is not changed");
+    }
     unresolved(api, fingerprints)
 }
 

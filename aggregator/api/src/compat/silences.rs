@@ -183,7 +183,7 @@ pub(crate) async fn preview(
             }
         }
     });
-    findings::count_within(&api, principal.filter()?, &mut open).await?;
+    let is_counted = findings::count_within(&api, principal.filter()?, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
     let mut top_resources: Vec<_> =
         resources.into_iter().map(|(resource, alerts)| rest::TopResource { resource, alerts }).collect();
@@ -202,7 +202,7 @@ pub(crate) async fn preview(
         top_resources,
         open_findings: open.len(),
         top_findings: open.iter().take(PREVIEW_TOP_MAX).map(|entry| findings::describe(entry, now)).collect(),
-        complete: facets.complete && histogram.complete,
+        complete: facets.complete && histogram.complete && is_counted,
         histogram,
         selective,
         warnings,
