@@ -65,6 +65,9 @@ const FORKS: u64 = 4;
 /// Limit for concurrent processes of the storm, if the pids controller is available.
 const PROCESSES_MAX: &str = "256";
 
+/// The execs of the victim meanwhile do not fit into the critical ring buffer.
+const DETECTION_PAUSE: Duration = Duration::from_secs(2);
+
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
@@ -90,9 +93,13 @@ fn storm_does_not_hide_events_of_another_cgroup() {
     let storm = start(storm(), &scratch.join("storm"), &stormy);
     let victim = start(victim(&scratch), &scratch.join("victim"), &quiet);
     let mut children = [storm, victim];
+    // A storm can keep detection from reading for a moment. Here it always does.
+    let busy = agent.daemon().pause_thread("detect").unwrap();
     for child in &mut children {
         child.stdin.take().unwrap().write_all(b"!").unwrap();
     }
+    std::thread::sleep(DETECTION_PAUSE);
+    drop(busy);
     for mut child in children {
         assert!(wait_for("exit", LIMIT, || child.try_wait().unwrap()).unwrap().success());
     }

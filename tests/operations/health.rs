@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, thread};
@@ -187,24 +186,6 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     assert_eq!(stored("archive-400").last().unwrap(), "Poison");
 }
 
-/// Stops the first thread of a member that has this name, until the input of the result is closed.
-fn stop_thread(cluster: &Cluster, position: usize, name: &str) -> Child {
-    let tasks = fs::read_dir(format!("/proc/{}/task", cluster.node(position).daemon().pid())).unwrap().flatten();
-    let named = tasks.filter(|task| fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.starts_with(name)));
-    let script = "import ctypes, os, sys
-SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
-thread = int(sys.argv[1])
-assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
-os.waitpid(thread, ALL)
-print(flush=True)
-sys.stdin.read()";
-    let mut command = Command::new("python3");
-    command.args(["-c", script]).args(named.take(1).map(|task| task.file_name()));
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    child
-}
-
 #[test]
 fn stuck_thread_is_shown_and_costs_the_leadership() {
     if !nix::unistd::geteuid().is_root() {
@@ -223,7 +204,7 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         [("actix-rt|system", "batcher"), ("tiercel-aggrega", "dispatcher"), ("history-writer", "history")]
     {
         let stuck = cluster.wait_for_leader(LIMIT).unwrap();
-        let mut stopper = stop_thread(&cluster, stuck, thread);
+        let stopped = cluster.node(stuck).daemon().pause_thread(thread).unwrap();
         let is_fatal = name != "history";
         let shown = || {
             let other = (stuck + 1) % 3;
@@ -239,7 +220,7 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
-        assert!(stopper.wait().unwrap().success());
+        drop(stopped);
         let repaired =
             || check(&cluster, stuck, name, "ok", "").and_then(|()| is_notified(name, "component recovered"));
         wait_for_success(name, LIMIT, repaired).unwrap();

@@ -1,7 +1,7 @@
 //! Moves events from the source to detection, on its own arbiter.
 //!
-//! Overflow policy: while the mailbox of detection is full, nothing is read from the source. Events are then dropped in
-//! the kernel, where each class has its own ring buffer and every drop is counted.
+//! Overflow policy: while the mailbox of detection is full, only critical events are read from the source, up to a limit.
+//! The others are dropped in the kernel, where each class has its own ring buffer and every drop is counted.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -172,6 +172,7 @@ impl CaptureActor {
     fn turn(&mut self) -> Option<Duration> {
         for _ in 0..TURN_BATCHES_MAX {
             if !self.send_pending() {
+                self.source.buffer_critical_events();
                 return Some(RETRY);
             }
             match self.read_batch() {

@@ -31,6 +31,10 @@ pub trait Source: Send {
     /// Appends the events that are ready to `batch`, up to a limit of the source, without blocking.
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError>;
 
+    /// Moves critical events into memory, up to a limit, while the caller cannot take a batch. Otherwise a storm of other
+    /// events, which keeps the caller busy, would have them dropped too.
+    fn buffer_critical_events(&mut self) {}
+
     /// Returns how long to wait before the next call of `next_batch`.
     fn poll_interval(&self) -> Duration;
 

@@ -1,7 +1,7 @@
 //! The actor of detection, on its own arbiter.
 //!
 //! Overflow policy: alerts are never dropped. While the queue of the uplink is full, this actor processes no events. Then
-//! its mailbox fills, capture stops reading, and the kernel drops events and counts them.
+//! its mailbox fills, and the overflow policy of capture applies.
 
 use std::sync::Arc;
 use std::time::Instant;

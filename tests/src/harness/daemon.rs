@@ -1,6 +1,7 @@
 //! Process under test.
 
 use std::fs::{File, OpenOptions};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -19,6 +20,25 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 /// Number of log lines in error messages.
 const LOG_LINES_SHOWN: usize = 30;
+
+/// Stops the thread in its argument until its input ends.
+const PAUSE_THREAD: &str = "import ctypes, os, sys
+SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
+thread = int(sys.argv[1])
+assert all(ctypes.CDLL(None).ptrace(request, thread, None, None) == 0 for request in [SEIZE, INTERRUPT])
+os.waitpid(thread, ALL)
+print(flush=True)
+sys.stdin.read()";
+
+/// A thread that continues when this is dropped.
+#[derive(Debug)]
+pub struct PausedThread(Child);
+
+impl Drop for PausedThread {
+    fn drop(&mut self) {
+        drop(self.0.wait());
+    }
+}
 
 /// Running program with its output in files. Terminated when dropped.
 #[derive(Debug)]
@@ -110,6 +130,22 @@ impl Daemon {
     pub fn pause(&self) -> anyhow::Result<()> {
         self.signal(Signal::SIGSTOP)?;
         wait_for(&format!("{} to stop", self.name), STOP_LIMIT, || self.is_paused().then_some(()))
+    }
+
+    /// Stops the first thread whose name starts with `name`, as if it were stuck. Requires root.
+    ///
+    /// # Errors
+    /// Fails if there is no such thread, or it cannot be traced.
+    pub fn pause_thread(&self, name: &str) -> anyhow::Result<PausedThread> {
+        let is_named = |task: &Path| std::fs::read_to_string(task.join("comm")).is_ok_and(|it| it.starts_with(name));
+        let mut tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
+        let task = tasks.find(|task| is_named(&task.path())).with_context(|| format!("no thread is named {name}"))?;
+        let mut command = Command::new("python3");
+        command.args(["-c", PAUSE_THREAD]).arg(task.file_name()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut tracer = PausedThread(command.spawn().context("failed to start python3")?);
+        let output = tracer.0.stdout.as_mut().context("python3 has no output")?;
+        output.read_exact(&mut [0]).with_context(|| format!("failed to stop the thread {name}"))?;
+        Ok(tracer)
     }
 
     /// Returns whether the process is stopped.

@@ -31,7 +31,7 @@ pub use binaries::{binary, tool};
 pub use clock::SkewedClock;
 pub use cluster::{Cluster, ClusterSetup, Host, Node};
 pub use container::{Container, Rootfs};
-pub use daemon::Daemon;
+pub use daemon::{Daemon, PausedThread};
 pub use disk::SmallDisk;
 pub use event_counts::EventCounts;
 pub use http::{get, metric_sum, post};

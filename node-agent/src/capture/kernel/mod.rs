@@ -284,6 +284,10 @@ impl Source for KernelSource {
         Ok(read)
     }
 
+    fn buffer_critical_events(&mut self) {
+        self.ring_buffers.buffer_critical_events();
+    }
+
     fn poll_interval(&self) -> Duration {
         self.poll_interval.get()
     }

@@ -9,8 +9,8 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    pub(super) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
     }
 
     pub(super) fn push(&mut self, event: KernelEvent) {

@@ -16,6 +16,9 @@ use crate::clock::boot_ns;
 /// Limit of records per ring buffer in one read; it takes about 4 ms at 1 µs per record.
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
+/// Limit of events that wait in memory while detection is busy: half of the critical events that its mailbox can hold.
+const BUFFERED_MAX: usize = 32_768;
+
 /// A BPF program takes the timestamp at its start and submits the record at its end, some microseconds later, with
 /// preemption disabled. Younger events stay in [`Merge`], because older ones may still be on their way.
 pub(super) const SETTLE_NS: u64 = 200_000;
@@ -44,21 +47,8 @@ impl RingBuffers {
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
         let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;
-        for buffer in &mut self.buffers {
-            let mut last_ns = 0;
-            let mut read = 0;
-            while read < RECORDS_PER_BUFFER_MAX {
-                let Some(record) = buffer.next() else { break };
-                read += 1;
-                match decode::kernel_event(&record) {
-                    Ok(event) => {
-                        last_ns = event.boot_ns;
-                        self.merge.push(event);
-                    }
-                    Err(_) => self.malformed += 1,
-                }
-            }
-            if read == RECORDS_PER_BUFFER_MAX {
+        for ring in 0..self.buffers.len() {
+            if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX) {
                 progress = Progress::More;
                 horizon_ns = horizon_ns.min(last_ns.saturating_sub(SETTLE_NS));
             }
@@ -66,8 +56,27 @@ impl RingBuffers {
         ReadResult { events: self.merge.release(horizon_ns, batch), progress }
     }
 
+    pub(super) fn buffer_critical_events(&mut self) {
+        self.read(self.buffers.len() - 1, BUFFERED_MAX.saturating_sub(self.merge.len()));
+    }
+
+    /// Reads up to `limit` records of one ring buffer. Returns the time of the last one if there may be more.
+    fn read(&mut self, ring: usize, limit: usize) -> Option<u64> {
+        let mut last_ns = 0;
+        for _ in 0..limit {
+            match decode::kernel_event(&self.buffers[ring].next()?) {
+                Ok(event) => {
+                    last_ns = event.boot_ns;
+                    self.merge.push(event);
+                }
+                Err(_) => self.malformed += 1,
+            }
+        }
+        Some(last_ns)
+    }
+
     pub(super) fn has_unsettled_events(&self) -> bool {
-        !self.merge.is_empty()
+        self.merge.len() > 0
     }
 
     pub(super) fn malformed(&self) -> u64 {
