@@ -14,6 +14,10 @@ const LANE_PERCENT: [u64; 3] = [25, 50, 25];
 impl Spool {
     /// Evicts segments until the lane is within its limits.
     pub(super) fn enforce_limits(&mut self, lane: Lane) {
+        // Acked segments are in no lane, but use the disk until the next checkpoint.
+        if !self.settled.is_empty() && self.counts().disk_bytes > self.options.bytes_max {
+            self.checkpoint();
+        }
         let quota = self.lane_bytes_max(lane);
         while self.lane_bytes(lane, Segment::disk_bytes) > quota
             && self.evict_oldest(lane, SkipReason::OverQuota, |segment| !segment.is_memory())

@@ -138,3 +138,19 @@ proptest! {
         prop_assert_eq!(identities.len(), simulation.cluster.counted.len());
     }
 }
+
+/// Acked segments stay on the disk until the next checkpoint.
+#[test]
+fn acked_segments_count_towards_the_limit() {
+    let mut simulation = Simulation::new(128 * 1024);
+    let priorities = [Priority::Critical, Priority::Warning, Priority::Warning, Priority::Debug];
+    for _ in 0..20 {
+        for priority in priorities {
+            perform(&mut simulation, &Operation::Append { priority, count: 20, size: 500 });
+            assert!(simulation.spool().counts().disk_bytes <= 128 * 1024 + 3 * SEGMENT_BYTES_MIN);
+        }
+        for lane in [Lane::ALL; 2].concat() {
+            perform(&mut simulation, &Operation::Send { lane, is_acked: true });
+        }
+    }
+}
