@@ -315,6 +315,8 @@ mod tests {
     proptest! {
         #[test]
         fn processes_are_equal(left: u32, right: u32, name in "[a-z]{1,8}") {
+            // After `su`, the number is a user.
+            prop_assume!(!is_meaningful_after(&format!("/{name}")));
             let text = |pid: u32| normalise(&format!("cat /proc/{pid}/{name} {pid}"));
             prop_assert_eq!(text(left), text(right));
         }
