@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs missing dependencies: setup.sh build|test|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
+# Installs missing dependencies: setup.sh build|test|benign|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -57,6 +57,11 @@ need_packages() {
     need mmdebstrap mmdebstrap
     need systemd-nspawn systemd-container
   fi
+  if [ "$purpose" = benign ]; then
+    need mmdebstrap mmdebstrap
+    need nginx nginx-light
+    need javac default-jdk-headless
+  fi
   if [ "$purpose" = kernels ]; then
     need mmdebstrap mmdebstrap
     need depmod kmod
@@ -77,6 +82,7 @@ need_packages() {
     need docker-registry docker-registry
     need dockerd docker.io
     need lxc-execute lxc
+    need bindfs bindfs
     need systemd-nspawn systemd-container
     need busybox busybox-static
     [ -d /var/lib/extrausers ] || missing+=(libnss-extrausers)
@@ -227,6 +233,19 @@ QEMU_MODULE_DIR=$root/usr/$libraries/qemu exec "$(find "$root" -type f -name ld-
 END
 }
 
+# A Debian 13 that can be booted, with a user who logs in and uses sudo, a cron job, and packages to install again.
+need_debian_image() {
+  [ ! -e "$tools/trixie/var/cache/upgrades" ] || return 0
+  say "installing: Debian 13 to $tools/trixie"
+  as_root rm -rf "$tools/trixie"
+  as_root mmdebstrap --quiet --include=systemd-sysv,dbus,libpam-systemd,openssh-server,sudo,cron,logrotate,procps \
+    --chrooted-customize-hook='set -e; useradd -m ann; echo "ann ALL=NOPASSWD: ALL" > /etc/sudoers.d/ann
+      runuser -u ann -- ssh-keygen -q -t ed25519 -N "" -f /home/ann/.ssh/id_ed25519; cp /home/ann/.ssh/id_ed25519.pub /home/ann/.ssh/authorized_keys
+      echo "* * * * * ann touch /tmp/cron-ran" > /etc/cron.d/work
+      mkdir /var/cache/upgrades; cd /var/cache/upgrades; apt-get -qq download openssh-server sudo cron systemd libc-bin' \
+    trixie "$tools/trixie"
+}
+
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
@@ -244,6 +263,7 @@ install_packages
 install_rust
 case $purpose in
   build | packages) ;;
+  benign) need_debian_image ;;
   kernels) need_qemu ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
   test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
@@ -269,5 +289,5 @@ case $purpose in
     command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19 || need_cargo_tool deny cargo-deny
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, test, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, test, benign, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

@@ -10,7 +10,7 @@ use tiercel_detection::event::{
     Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue,
     Parameters, Process, Role, Socket, SyscallInterface, Trust, User, kinds,
 };
-use tiercel_detection::{OutputContext, RuleFile, TimeFormat};
+use tiercel_detection::{OutputContext, RuleFile};
 
 /// Files that servers often read.
 const READ: [&str; 12] = [
@@ -50,7 +50,7 @@ const COMMANDS: [(&str, &str, &str); 5] = [
 ];
 
 pub(crate) fn context() -> OutputContext {
-    OutputContext { hostname: "bench".into(), time_zone: jiff::tz::TimeZone::UTC, time_format: TimeFormat::default() }
+    OutputContext::new("bench".into(), jiff::tz::TimeZone::UTC)
 }
 
 fn user(id: u32, name: &str) -> Arc<User> {

@@ -71,6 +71,8 @@ pub const TAMPER_PROC_FILE: u32 = 5;
 pub const TAMPER_BPF: u32 = 6;
 /// [`TamperEvent::action`]: a change of a file of the agent was denied.
 pub const TAMPER_FILE: u32 = 7;
+/// A resource limit of the agent was set.
+pub const TAMPER_LIMIT: u32 = 8;
 
 /// [`OwnObject::kind`]: a thread.
 pub const OWN_THREAD: u32 = 1;

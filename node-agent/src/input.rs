@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
-use tiercel_detection::{OutputContext, RuleSet, TimeFormat};
+use tiercel_detection::{OutputContext, RuleSet};
 use tracing::{error, info, warn};
 
 use crate::capture::kernel::self_protection::{SelfProtectionError, SelfProtectionPrograms};
@@ -14,6 +14,7 @@ use crate::clock::{boot_ns, now};
 use crate::containers::{ContainerOptions, Lookups};
 use crate::enrich::name_service::NameService;
 use crate::enrich::{self, Enricher, HostRecording, LinuxHost, OnDemandState, Snapshot};
+use crate::helper::Supervisor;
 use crate::recording::Recording;
 
 /// A source with the state of the machine that its events come from.
@@ -59,6 +60,7 @@ impl Input {
         let enrich_options = enrich::Options {
             host_state,
             name_service: NameService::get(),
+            supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
             ..enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
@@ -87,11 +89,7 @@ impl Input {
         Ok(Self {
             source: Box::new(source),
             enricher: Enricher::new(&snapshot, Box::new(answers), enrich::Options::default()),
-            context: OutputContext {
-                hostname: snapshot.hostname.as_str().into(),
-                time_zone: TimeZone::UTC,
-                time_format: TimeFormat::default(),
-            },
+            context: OutputContext::new(snapshot.hostname.as_str().into(), TimeZone::UTC),
             engine_name: "recording",
             boot_ns: snapshot.boot_offset_ns,
             self_protection: None,
@@ -112,7 +110,7 @@ impl Input {
 }
 
 fn local_context(node_name: &str) -> OutputContext {
-    OutputContext { hostname: node_name.into(), time_zone: TimeZone::system(), time_format: TimeFormat::default() }
+    OutputContext::new(node_name.into(), TimeZone::system())
 }
 
 /// Returns the options for capturing what the rules need.

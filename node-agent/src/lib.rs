@@ -7,6 +7,7 @@ pub mod config;
 pub mod containers;
 pub mod detect;
 pub mod enrich;
+pub mod helper;
 pub mod host_files;
 pub mod input;
 pub mod internal_alert;

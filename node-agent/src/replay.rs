@@ -6,7 +6,7 @@ use std::thread;
 
 use jiff::tz::TimeZone;
 use tiercel_alert::Alert;
-use tiercel_detection::{Engine, OutputContext, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, OutputContext, RuleSet};
 
 use crate::capture::Progress;
 use crate::detect::Detector;
@@ -55,8 +55,7 @@ fn tcap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) 
 /// Uses one thread: passing an event to another core costs as much as decoding or evaluating it.
 fn scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Replayed> {
     let (hostname, records) = scap::read(path, &rules)?;
-    let context =
-        OutputContext { hostname: hostname.into(), time_zone: TimeZone::system(), time_format: TimeFormat::default() };
+    let context = OutputContext::new(hostname.into(), TimeZone::system());
     let mut engine = Engine::new(rules, context);
     let mut alerts = Vec::new();
     let mut events = 0;

@@ -16,7 +16,6 @@ use tiercel_agent::capture::{
     CapabilityMatrix, Class, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source, SourceError,
 };
 use tiercel_agent::shutdown::{ShutdownSignal, Stop};
-use tiercel_agent::status;
 
 /// Long enough for a machine under load.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -159,9 +158,8 @@ where
         let (shutdown_signal, failure) = ShutdownSignal::new().unwrap();
         let received = Received::default();
         let detect = SlowDetect { received: received.clone(), pause: Duration::from_millis(2) }.start();
-        let progress = status::Progress::new("capture");
         let (batches, drops) = (detect.clone().recipient(), detect.clone().recipient());
-        let capture = CaptureActor::new(Box::new(source), batches, drops, progress, failure).start();
+        let capture = CaptureActor::new(Box::new(source), batches, drops, failure).start();
         work(capture, received, shutdown_signal).await;
     });
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tiercel_raft::{Cluster, Member, NodeId, ProposeError};
-use tiercel_state::{AgentUpdates, Command};
+use tiercel_state::{AGENT_HEALTH_FORMAT, AgentUpdates, Command, State};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -15,10 +15,10 @@ use crate::ingest::AlertSubmitter;
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limit for heartbeats in one request to the leader. At their maximum size they fit into one message.
-const HEARTBEATS_MAX: usize = 1_000;
+const HEARTBEATS_MAX: usize = 600;
 
 /// Limit for changes in one log entry, for the same reason.
-const UPDATES_MAX: usize = 500;
+const UPDATES_MAX: usize = 300;
 
 /// Monitors agents until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, submitter: AlertSubmitter, stop: CancellationToken) {
@@ -82,7 +82,12 @@ impl AgentMonitor {
         let now = Now { here: Instant::now(), log: self.cluster.now() };
         let buffer = self.submitter.heartbeats();
         buffer.reached_leader(now.here);
-        self.liveness.record(buffer.take(usize::MAX, now.here), now.here);
+        let mut heartbeats = buffer.take(usize::MAX, now.here);
+        if self.cluster.read(State::format) < AGENT_HEALTH_FORMAT {
+            // The state cannot keep them, so they would always count as a change.
+            heartbeats.iter_mut().for_each(|heartbeat| heartbeat.report.components.clear());
+        }
+        self.liveness.record(heartbeats, now.here);
         let config = self.submitter.parser().config().get();
         let offline_after = config.agents_offline_after;
         let mut updates =

@@ -5,14 +5,21 @@ use std::collections::BTreeMap;
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_health::{Component, State};
 use tiercel_raft::{NodeId, describe_component};
-use tiercel_state::{UnixMillis, internal_alert};
+use tiercel_state::{Agent, AgentState, Agents, UnixMillis, internal_alert};
 
 /// Rounds of one second after which an outage is reported. Shorter ones are what retries are for.
 const ROUNDS_MIN: u32 = 20;
 
-/// Components that are not ok, or whose recovery is not reported yet, by node and name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    /// A member, or the whole cluster.
+    Node(Option<NodeId>),
+    Agent(Text),
+}
+
+/// Components that are not ok, or whose recovery is not reported yet, by owner and name.
 #[derive(Debug, Default)]
-pub(super) struct Outages(BTreeMap<(Option<NodeId>, String), Outage>);
+pub(super) struct Outages(BTreeMap<(Owner, String), Outage>);
 
 #[derive(Debug)]
 struct Outage {
@@ -28,21 +35,39 @@ impl Outage {
 }
 
 impl Outages {
+    /// Returns the components of connected agents that are not ok, and those that were so before.
+    pub(super) fn of_agents(&self, agents: &Agents, now: UnixMillis) -> Vec<(Owner, Component)> {
+        let is_connected = |agent: &Agent| agent.state == AgentState::Connected;
+        let mut components = BTreeMap::new();
+        for ((owner, name), outage) in &self.0 {
+            if matches!(owner, Owner::Agent(agent) if agents.get(agent).is_some_and(is_connected)) {
+                let since_ms = if outage.component.state == State::Ok { outage.component.since_ms } else { now.0 };
+                components
+                    .insert((owner.clone(), name), Component { name: name.clone(), since_ms, ..Component::default() });
+            }
+        }
+        for (name, agent) in agents.iter().filter(|(_, agent)| is_connected(agent)) {
+            let problems = agent.report.components.iter();
+            components.extend(problems.map(|it| ((Owner::Agent(name.clone()), &it.name), it.clone())));
+        }
+        components.into_iter().map(|((owner, _), component)| (owner, component)).collect()
+    }
+
     /// Takes the states of one round. Components that are missing were removed, or their node does not respond.
-    pub(super) fn update(&mut self, components: Vec<(Option<NodeId>, &Component)>) {
+    pub(super) fn update(&mut self, components: impl IntoIterator<Item = (Owner, Component)>) {
         let mut before = std::mem::take(&mut self.0);
-        for (node, component) in components {
-            let key = (node, component.name.clone());
+        for (owner, component) in components {
+            let key = (owner, component.name.clone());
             let (rounds, reported) = before.remove(&key).map_or((0, State::Ok), |it| (it.rounds, it.reported));
             if component.state != State::Ok || rounds >= ROUNDS_MIN {
-                self.0.insert(key, Outage { component: component.clone(), rounds: rounds.saturating_add(1), reported });
+                self.0.insert(key, Outage { component, rounds: rounds.saturating_add(1), reported });
             }
         }
     }
 
     pub(super) fn alerts(&self, now: UnixMillis) -> Vec<Alert> {
         let due = self.0.iter().filter(|(_, outage)| outage.is_due());
-        due.map(|((node, _), outage)| alert(*node, &outage.component, now)).collect()
+        due.map(|((owner, _), outage)| alert(owner, &outage.component, now)).collect()
     }
 
     pub(super) fn mark_reported(&mut self) {
@@ -58,7 +83,7 @@ impl Outages {
     }
 }
 
-fn alert(node: Option<NodeId>, component: &Component, now: UnixMillis) -> Alert {
+fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     let (rule, priority) = match component.state {
         State::Failed => ("Tiercel internal: component failed", Priority::Error),
         State::Degraded => ("Tiercel internal: component degraded", Priority::Warning),
@@ -68,8 +93,17 @@ fn alert(node: Option<NodeId>, component: &Component, now: UnixMillis) -> Alert 
     // With `outage`, the next one is no duplicate of this one.
     let mut fields =
         vec![text("component.name", &component.name), text("component.outage", &component.since_ms.to_string())];
-    fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));
-    Alert { fields, ..internal_alert(rule, priority, &describe_component(node, component), now) }
+    match owner {
+        Owner::Node(node) => {
+            fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));
+            Alert { fields, ..internal_alert(rule, priority, &describe_component(*node, component), now) }
+        }
+        Owner::Agent(name) => {
+            fields.push(text("component.owner", &format!("agent {name}")));
+            let message = format!("Agent {name}, {}", describe_component(None, component));
+            Alert { hostname: name.clone(), fields, ..internal_alert(rule, priority, &message, now) }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -81,7 +115,7 @@ mod tests {
         let mut outages = Outages::default();
         let mut raised = Vec::new();
         for (round, state) in states.iter().flat_map(|(state, rounds)| vec![*state; *rounds]).enumerate() {
-            outages.update(vec![(None, &Component { state, ..Component::default() })]);
+            outages.update([(Owner::Node(None), Component { state, ..Component::default() })]);
             raised.extend(outages.alerts(UnixMillis(0)).iter().map(|alert| (round, alert.priority)));
             outages.mark_reported();
         }
@@ -102,7 +136,7 @@ mod tests {
         let fingerprint = |since_ms, now| {
             let component =
                 Component { name: "history".to_owned(), state: State::Failed, since_ms, ..Component::default() };
-            alert(Some(1), &component, UnixMillis(now)).identity("cluster", "").fingerprint
+            alert(&Owner::Node(Some(1)), &component, UnixMillis(now)).identity("cluster", "").fingerprint
         };
         let first = 1_795_430_034_000;
         assert_ne!(fingerprint(first, first), fingerprint(first + 60_000, first + 60_000));

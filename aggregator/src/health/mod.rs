@@ -13,7 +13,7 @@ use tiercel_state::{Admission, Batch, Command, Item, Origin, Sender};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use self::alerts::Outages;
+use self::alerts::{Outages, Owner};
 use crate::ingest::Parser;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +61,10 @@ impl Monitor {
         }
         self.update_receivers(&health);
         self.warn_of_dead_letters();
-        self.outages.update(health.components_of_cluster(self.cluster.node()));
+        let now = self.cluster.now();
+        let of_agents = self.cluster.read(|state| self.outages.of_agents(state.agents(), now));
+        let own = health.components_of_cluster(self.cluster.node()).into_iter();
+        self.outages.update(own.map(|(node, component)| (Owner::Node(node), component.clone())).chain(of_agents));
         // The leader raises all alerts, because a member that is stuck cannot raise its own.
         match self.cluster.status().leader {
             Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),

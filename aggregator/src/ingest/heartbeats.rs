@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
+use tiercel_health::{Component, State};
 use tiercel_proto::v1;
 use tiercel_state::{AgentReport, HeartbeatReport};
 
@@ -20,6 +21,10 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 /// Limits for texts and failed hooks in a report. Every member keeps the reports in memory.
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;
+
+/// Limits for the components of an agent that are not ok.
+const COMPONENTS_MAX: usize = 12;
+const REASON_BYTES_MAX: usize = 384;
 
 /// Limit for classes of dropped events. Agents have five.
 const CLASSES_MAX: usize = 8;
@@ -133,6 +138,16 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .map(|row| (short(&row.class), row.dropped))
             .collect(),
         alerts: heartbeat.alerts_total,
+        components: heartbeat.components.iter().take(COMPONENTS_MAX).map(component).collect(),
+    }
+}
+
+fn component(v1::Component { name, has_failed, reason, since_unix_millis }: &v1::Component) -> Component {
+    Component {
+        name: short(name).to_string(),
+        state: if *has_failed { State::Failed } else { State::Degraded },
+        reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
+        since_ms: *since_unix_millis,
     }
 }
 

@@ -14,3 +14,6 @@ pub(crate) const GROUP_MESSAGES_FORMAT: u32 = 3;
 
 /// Since this format, receivers hear of a second node that has a finding.
 pub(crate) const FURTHER_NODES_FORMAT: u32 = 3;
+
+/// Since this format, the reports of agents have the states of their components.
+pub const AGENT_HEALTH_FORMAT: u32 = 3;

@@ -54,6 +54,7 @@ pub use fleet::agents::{
 };
 pub use fleet::rule_bundles::{Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage};
 pub use fleet::rule_sets::{RuleSet, RuleSets};
+pub use format::AGENT_HEALTH_FORMAT;
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, LinkKey, Notification, NotificationEvent,
     NotificationId, RateLimitSummary,

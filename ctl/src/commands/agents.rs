@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use clap::Subcommand;
-use tiercel_rest::{Agent, AgentToken, AgentTokens, Agents, Empty, NewAgentToken, TokenAdded};
+use tiercel_rest::{Agent, AgentToken, AgentTokens, Agents, Component, Empty, NewAgentToken, TokenAdded};
 
 use crate::client::{Client, segment};
 use crate::output::{Output, message, optional};
@@ -159,9 +159,17 @@ fn last_heartbeat(agent: &Agent) -> &str {
     if agent.state == "connected" { "now" } else { &agent.last_heartbeat_at }
 }
 
-/// Describes how the agent differs from the others.
+/// Describes what needs attention, and how the agent differs from the others.
 fn remarks(agent: &Agent) -> String {
-    let remarks = [("differs in", &agent.differences), ("missing hooks", &agent.missing_hooks)];
+    let with_state =
+        |state| Vec::from_iter(agent.components.iter().filter(|it| it.state == state).map(|it| it.name.clone()));
+    let [failed, degraded] = ["failed", "degraded"].map(with_state);
+    let remarks = [
+        ("failed", &failed),
+        ("degraded", &degraded),
+        ("differs in", &agent.differences),
+        ("missing hooks", &agent.missing_hooks),
+    ];
     let remarks = remarks.into_iter().filter(|(_, values)| !values.is_empty());
     remarks.map(|(label, values)| format!("{label}: {}", values.join(", "))).collect::<Vec<_>>().join("; ")
 }
@@ -187,6 +195,9 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["alerts", &agent.alerts.to_string()]);
     table.row(&["not monitored", &agent.not_monitored.join(", ")]);
     table.row(&["remarks", &remarks(agent)]);
+    for Component { name, state, reason, since, .. } in &agent.components {
+        table.row(&[name, &format!("{state} since {since}: {reason}")]);
+    }
     table.lines().split_off(1)
 }
 

@@ -5,7 +5,7 @@
 
 use jiff::tz::TimeZone;
 use libfuzzer_sys::fuzz_target;
-use tiercel_detection::{Engine, FieldMap, LoadOptions, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, FieldMap, LoadOptions, OutputContext, RuleFile, RuleSet};
 
 fuzz_target!(|text: &str| {
     let files = [RuleFile { name: "fuzz.yaml".into(), text: text.into() }];
@@ -22,7 +22,7 @@ fuzz_target!(|text: &str| {
     let event = r#"{"evt.type":"openat","proc.name":"cat","fd.name":"/etc/shadow","fd.ip":["10.0.0.1","::1"]}"#;
     let event = FieldMap::parse(event).expect("the event is well formed");
     let context =
-        OutputContext { hostname: "fuzz".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+        OutputContext::new("fuzz".into(), TimeZone::UTC);
     let mut alerts = Vec::new();
     Engine::new(rules, context).evaluate_fields(&event, &mut alerts);
     alerts.iter().for_each(|alert| drop(alert.to_falco_json()));

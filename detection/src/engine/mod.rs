@@ -7,7 +7,7 @@ use tiercel_alert::{Alert, FieldValue, Text};
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::event::{AuditEvent, Event};
 use crate::example::FieldMap;
-use crate::field::{AuditEventView, EventView, Fields};
+use crate::field::{AuditEventView, EventView, FieldId, Fields};
 use crate::output_context::OutputContext;
 use crate::rule::index::Place;
 use crate::rule::rules_by_event::{Entry, Group, RulesByEvent};
@@ -56,6 +56,7 @@ impl Engine {
         let rules_by_event = with_deep_stack(|| RulesByEvent::new(&rules, true));
         let counters = vec![RuleCounter::default(); rules.rules().len()];
         let scratch = Scratch::default();
+        let context = OutputContext { static_fields: rules.static_fields(), ..context };
         let rules = Arc::new(rules);
         Self { rules, context, rules_by_event, counters, scratch, evaluated: 0, reorder_at: REORDER_EVENTS_MIN }
     }
@@ -98,6 +99,7 @@ impl Engine {
         }
         for alert in &mut alerts[earlier..] {
             alert.processes = event.process.summarise(&event.lineage);
+            add_context(alert, event);
         }
     }
 
@@ -222,6 +224,24 @@ impl<'a> Round<'a> {
                 return;
             }
         }
+    }
+}
+
+/// Adds the fields that an alert has whatever the output of its rule is.
+fn add_context(alert: &mut Alert, event: &Event) {
+    let mut add = |id: FieldId, value| {
+        let name = id.field().name;
+        if let Err(place) = alert.fields.binary_search_by(|(known, _)| (**known).cmp(name)) {
+            alert.fields.insert(place, (name.into(), value));
+        }
+    };
+    if event.context.is_incomplete {
+        add(FieldId::EvtIsIncomplete, FieldValue::Bool(true));
+    }
+    let mut objects = event.process.container.iter().flat_map(|container| &*container.pod_objects);
+    if let Some(workload) = objects.find(|object| object.is_workload) {
+        add(FieldId::K8smetaWorkloadKind, FieldValue::Text(workload.kind.clone()));
+        add(FieldId::K8smetaWorkloadName, FieldValue::Text(workload.name.clone()));
     }
 }
 

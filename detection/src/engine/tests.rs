@@ -10,12 +10,11 @@ use tiercel_alert::{Alert, Timestamp};
 use super::*;
 use crate::event::flags::{EXECVE_FLAGS, FILE_FLAGS, SOCKET_FAMILIES, ppm_open_flags};
 use crate::event::*;
-use crate::output_context::TimeFormat;
 use crate::rule::{LoadOptions, Matching, RuleFile};
 use crate::test_data::directory;
 
 pub(crate) fn context() -> OutputContext {
-    OutputContext { hostname: "vm".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() }
+    OutputContext::new("vm".into(), TimeZone::UTC)
 }
 
 fn engine(yaml: &str, options: &LoadOptions) -> Engine {

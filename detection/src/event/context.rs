@@ -10,6 +10,8 @@ use super::{Event, FdKind};
 /// The position of an event in its stream, and access to the host.
 #[derive(Debug, Clone, Default)]
 pub struct EventContext {
+    /// Whether a lookup for the event timed out (`evt.is_incomplete`).
+    pub is_incomplete: bool,
     /// Time of the first event in the stream (`evt.reltime`).
     pub first: Timestamp,
     /// Time of the previous event (`evt.deltatime`); for the first event its own time.
@@ -19,7 +21,7 @@ pub struct EventContext {
 }
 
 /// Resource usage of a process.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Resources {
     /// Number of threads (`proc.nthreads`).
     pub threads: u64,

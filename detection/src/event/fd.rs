@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use tiercel_alert::Text;
 
 /// What a descriptor refers to (`fd.type`, `fd.typechar`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub enum FdKind {
     /// A regular file, a device or another object with a path.
     File,

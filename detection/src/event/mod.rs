@@ -15,6 +15,7 @@ mod parameter;
 pub mod path;
 mod process;
 mod schema;
+mod script;
 mod source;
 mod syscall_numbers;
 
@@ -29,7 +30,7 @@ pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
-pub use process::{Capabilities, Container, Descriptors, Mount, Process, ProcessKey, User};
+pub use process::{Capabilities, Container, Descriptors, KubernetesObject, Mount, Process, ProcessKey, User};
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
 pub use syscall_numbers::kind_of;

@@ -70,6 +70,19 @@ pub struct Mount {
     pub propagation: Text,
 }
 
+/// A pod, its namespace, or one of its owners (`k8smeta.*`).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KubernetesObject {
+    /// As in the API, such as `ReplicaSet`.
+    pub kind: Text,
+    pub name: Text,
+    pub uid: Text,
+    /// Sorted by key; empty if only the reference to the object is known.
+    pub labels: Vec<(Text, Text)>,
+    /// Whether it is the topmost owner, or a pod without one.
+    pub is_workload: bool,
+}
+
 /// The container of a process. Optional fields are `None` until the runtime has returned the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Container {
@@ -118,6 +131,8 @@ pub struct Container {
     pub pod_ip: Option<Text>,
     /// Full ID of the pod sandbox (`k8s.pod.full_sandbox_id`).
     pub sandbox_id: Option<Text>,
+    /// The pod, its namespace and its owners, as far as the API server has returned them.
+    pub pod_objects: Arc<[KubernetesObject]>,
 }
 
 /// Number of ancestors in an alert. An attack that starts in a container or a login session is rarely deeper.
@@ -166,6 +181,10 @@ pub struct Process {
     pub arguments_text: Text,
     /// Name and arguments (`proc.cmdline`).
     pub command_line: Text,
+    /// The script that it runs (`proc.script`).
+    pub script: Option<Text>,
+    /// Captured execs since its fork (`proc.exec_count`).
+    pub exec_count: u32,
     /// Environment as `KEY=value` (`proc.env`), cut after 4096 bytes.
     pub environment: Arc<[Text]>,
     /// Current directory with a trailing slash (`proc.cwd`).

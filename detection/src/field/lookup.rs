@@ -13,7 +13,7 @@ const SIMILARITY_MIN: f64 = 0.88;
 const INDEX_MAX: u32 = 65_535;
 
 /// Fields whose argument follows a dot.
-const DOTTED: [(&str, FieldId); 13] = [
+const DOTTED: [(&str, FieldId); 14] = [
     ("evt.arg", FieldId::EvtArg),
     ("evt.rawarg", FieldId::EvtRawarg),
     ("evt.type.is", FieldId::EvtTypeIs),
@@ -27,6 +27,7 @@ const DOTTED: [(&str, FieldId); 13] = [
     ("k8s.ns.label", FieldId::K8sNsLabel),
     ("k8s.deployment.label", FieldId::K8sDeploymentLabel),
     ("k8smeta.pod.label", FieldId::K8smetaPodLabel),
+    ("static", FieldId::Static),
 ];
 
 /// Fields whose bracketed argument is an index.

@@ -162,6 +162,12 @@ pub enum Argument {
     Pattern(Pattern),
 }
 
+impl Argument {
+    fn key(&self) -> Option<&str> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
+}
+
 /// A regular expression without anchors. Patterns with the same text are equal.
 #[derive(Debug, Clone)]
 pub struct Pattern(regex::Regex);
@@ -227,7 +233,7 @@ impl FieldId {
 
     /// Returns whether the field describes the standard streams of the process.
     pub fn is_about_streams(self) -> bool {
-        self == Self::FdTypes || self.field().name.starts_with("proc.std")
+        matches!(self, Self::FdTypes | Self::ProcScript) || self.field().name.starts_with("proc.std")
     }
 
     /// Returns the row of the field in the catalogue.

@@ -51,5 +51,6 @@ fn is_of_any_event(id: FieldId) -> bool {
             | FieldId::EvtPlugininfo
             | FieldId::EvtIsAsync
             | FieldId::EvtAsynctype
+            | FieldId::Static
     )
 }

@@ -2,6 +2,8 @@
 
 pub(crate) mod time;
 
+use std::sync::Arc;
+
 use tiercel_alert::{Text, Timestamp};
 
 /// Data in outputs that is not part of events.
@@ -13,9 +15,19 @@ pub struct OutputContext {
     pub time_zone: jiff::tz::TimeZone,
     /// Format of the time at the start of a line.
     pub time_format: TimeFormat,
+    /// Names and values of `static.*`. An engine takes them from its rules.
+    pub static_fields: Arc<[(Text, Text)]>,
 }
 
 impl OutputContext {
+    pub fn new(hostname: Text, time_zone: jiff::tz::TimeZone) -> Self {
+        Self { hostname, time_zone, time_format: TimeFormat::default(), static_fields: Arc::default() }
+    }
+
+    pub(crate) fn static_field(&self, key: &str) -> Option<&str> {
+        self.static_fields.iter().find(|(name, _)| **name == *key).map(|(_, value)| &**value)
+    }
+
     /// Returns the time as it is printed at the start of a line.
     pub fn stamp(&self, time: Timestamp) -> String {
         match self.time_format {

@@ -22,7 +22,7 @@ use crate::condition::{
     reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
 use crate::event::EventSource;
-use crate::field::{FieldFlags, FieldId, FieldRef};
+use crate::field::{Argument, FieldError, FieldFlags, FieldId, FieldRef};
 use crate::output::Format;
 
 /// Number of event types above which a condition is expensive. Same limit as in Falco.
@@ -215,14 +215,12 @@ impl Builder {
             collect_paths(&expression, &mut self.literal_paths);
             self.host_names.extend(host_names(&expression).into_iter().map(Text::from));
         }
-        let mut reads_name = false;
-        let mut fields = BTreeSet::new();
-        self.plan.visit_fields(root, &mut |field| {
-            reads_name |= depends_on_name(field);
-            fields.insert(field.id);
-        });
-        let printed = added.iter().map(|(_, format)| format).chain([&format]).flat_map(Format::fields);
-        fields.extend(printed.map(|field| field.id));
+        let mut used = Vec::new();
+        self.plan.visit_fields(root, &mut |field| used.push(field.clone()));
+        let reads_name = used.iter().any(depends_on_name);
+        used.extend(added.iter().map(|(_, format)| format).chain([&format]).flat_map(Format::fields));
+        used.iter().try_for_each(|field| check_static(field, options))?;
+        let fields = used.iter().map(|field| field.id).collect();
         let mut tags: Vec<Text> = item.tags.iter().map(|tag| tag.as_str().into()).collect();
         tags.sort();
         tags.dedup();
@@ -380,6 +378,17 @@ fn parse_format(text: &str, source: EventSource) -> Result<Format, RuleError> {
             Err(output_error(text.find(&token).unwrap_or(0), message, Some(unavailable_field_hint(source))))
         }
     }
+}
+
+/// Fails for a `static.*` field that is not configured.
+fn check_static(field: &FieldRef, options: &LoadOptions) -> Result<(), RuleError> {
+    let is_named = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
+    if field.id != FieldId::Static || options.static_fields.iter().any(is_named) {
+        return Ok(());
+    }
+    let message = FieldError::Unknown(field.to_string()).to_string();
+    let hint = Some("add it to static_fields in falco.yaml".to_owned());
+    Err(RuleError { code: Code::CompileCondition, offset: 0, macro_name: None, message, hint })
 }
 
 fn condition_error(error: CompileError) -> RuleError {

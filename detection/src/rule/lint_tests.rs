@@ -142,11 +142,13 @@ fn unavailable_event_types_and_fields_are_reported() {
         &["open"],
         &["3:34 LINT_UNFILLED_FIELD field 'k8s.rc.name' is never set: every comparison with it is false"],
     );
-    let printed = rule("r", "evt.type = open").replace("output: x", "output: x %k8smeta.pod.uid");
+    let printed = rule("r", "evt.type = open").replace("output: x", "output: x %k8smeta.svc.name");
     check_live(
         &printed,
         &["open"],
-        &["4:11 LINT_UNFILLED_FIELD field 'k8smeta.pod.uid' is not available in live events: the output contains <NA>"],
+        &[
+            "4:11 LINT_UNFILLED_FIELD field 'k8smeta.svc.name' is not available in live events: the output contains <NA>",
+        ],
     );
 }
 

@@ -134,6 +134,7 @@ pub struct RuleSet {
     literal_paths: BTreeSet<Text>,
     definitions: Arc<describe::Definitions>,
     host_names: BTreeSet<Text>,
+    static_fields: Arc<[(Text, Text)]>,
 }
 
 impl RuleSet {
@@ -168,7 +169,7 @@ impl RuleSet {
     }
 
     fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> (Self, LoadReport, Vec<Diagnostic>) {
-        let mut merged = file::merge::MergedItems::default();
+        let mut merged = file::merge::MergedItems::new(options.lacks_plugins);
         files.iter().for_each(|file| merged.add_file(&file.name, &file.text));
         let mut builder = build::Builder::new(merged, lint);
         let rules = builder.rules(options);
@@ -179,11 +180,13 @@ impl RuleSet {
             rules_loaded: rules.len(),
             rules_enabled: rules.iter().filter(|rule| rule.enabled).count(),
         };
-        (
-            Self { rules, matching: options.matching, plan: Arc::new(plan), literal_paths, host_names, definitions },
-            report,
-            merged.lints,
-        )
+        let (matching, static_fields) = (options.matching, options.static_fields.as_slice().into());
+        let plan = Arc::new(plan);
+        (Self { rules, matching, plan, literal_paths, definitions, host_names, static_fields }, report, merged.lints)
+    }
+
+    pub(crate) fn static_fields(&self) -> Arc<[(Text, Text)]> {
+        Arc::clone(&self.static_fields)
     }
 
     /// Returns the conditions of all rules as written.

@@ -31,6 +31,10 @@ pub struct LoadOptions {
     /// The captured event types of a live source. Rules that use other event types, or fields that live events do not
     /// have, cause a warning. `None` for capture files, which may contain any event.
     pub recorded: Option<KindSet>,
+    /// Names and values of `static.*`.
+    pub static_fields: Vec<(Text, Text)>,
+    /// Whether plugins are configured that are not built in. Rules with unknown fields are then omitted with a warning.
+    pub lacks_plugins: bool,
 }
 
 impl Default for LoadOptions {
@@ -43,6 +47,8 @@ impl Default for LoadOptions {
             switches: Vec::new(),
             sources: EventSource::ALL.to_vec(),
             recorded: None,
+            static_fields: Vec::new(),
+            lacks_plugins: false,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use tiercel_alert::Timestamp;
 use tiercel_detection::field::{EventView, FieldRef, Fields, Value};
-use tiercel_detection::{Event, EventKind, FieldMap, OutputContext, TimeFormat};
+use tiercel_detection::{Event, EventKind, FieldMap, OutputContext};
 
 use crate::events;
 
@@ -65,11 +65,7 @@ pub(crate) fn named(name: &str) -> Option<Context> {
         _ => return None,
     };
     let given = FieldMap::parse(given(name)).expect("the fields are in the catalogue");
-    let output = OutputContext {
-        hostname: "test".into(),
-        time_zone: jiff::tz::TimeZone::UTC,
-        time_format: TimeFormat::default(),
-    };
+    let output = OutputContext::new("test".into(), jiff::tz::TimeZone::UTC);
     Some(Context { event, output, given })
 }
 

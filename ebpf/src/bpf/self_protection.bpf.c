@@ -241,6 +241,7 @@ enum watched_call {
 	CALL_WRITE_MEMORY,
 	CALL_TAKE_DESCRIPTOR,
 	CALL_BPF,
+	CALL_LIMIT,
 };
 
 /* Same number in all system call tables. */
@@ -266,6 +267,8 @@ static __always_inline enum watched_call native_call(u32 number)
 		return CALL_WRITE_MEMORY;
 	case 321:
 		return CALL_BPF;
+	case 302: /* prlimit64 */
+		return CALL_LIMIT;
 #elif defined(__TARGET_ARCH_arm64)
 	case 56: /* openat */
 		return CALL_OPEN;
@@ -277,6 +280,8 @@ static __always_inline enum watched_call native_call(u32 number)
 		return CALL_WRITE_MEMORY;
 	case 280:
 		return CALL_BPF;
+	case 261: /* prlimit64 */
+		return CALL_LIMIT;
 #endif
 	case NUMBER_OPENAT2:
 		return CALL_OPEN;
@@ -303,6 +308,8 @@ static __always_inline enum watched_call compat_call(u32 number)
 		return CALL_WRITE_MEMORY;
 	case 357:
 		return CALL_BPF;
+	case 340: /* prlimit64 */
+		return CALL_LIMIT;
 	case NUMBER_PIDFD_GETFD:
 		return CALL_TAKE_DESCRIPTOR;
 	default:
@@ -415,6 +422,14 @@ static __always_inline int check_memory(const u64 *arguments, s64 result, bool w
 	return report_access(TAMPER_MEMORY, writes, result, (struct own_object){});
 }
 
+/* Without a new value, the call only reads the limit. */
+static __always_inline int check_limit(const u64 *arguments, s64 result)
+{
+	if (!arguments[2] || !is_own(OWN_THREAD, arguments[0]))
+		return 0;
+	return report_access(TAMPER_LIMIT, arguments[1], result, (struct own_object){});
+}
+
 static __always_inline int check_descriptor(const u64 *arguments, s64 result)
 {
 	struct file *pidfd = file_of_fd(arguments[0]);
@@ -523,6 +538,8 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 		return check_descriptor(arguments, result);
 	case CALL_BPF:
 		return check_bpf(arguments, result);
+	case CALL_LIMIT:
+		return check_limit(arguments, result);
 	default:
 		return 0;
 	}

@@ -23,6 +23,8 @@ enum tamper_action {
 	TAMPER_BPF = 6,
 	/* A denied change of a file: `object` is the agent's descriptor of it, or of its directory. */
 	TAMPER_FILE = 7,
+	/* A resource limit was set: `detail` is the resource. */
+	TAMPER_LIMIT = 8,
 };
 
 /* What the ID of an `own_object` refers to. */

@@ -112,6 +112,8 @@ impl FieldName {
             "container.name" => return Meaning::Container,
             "container.image" | "container.image.name" => return Meaning::Image,
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => return Meaning::Pod,
+            // The resource covers them, and they are missing while the API server is down.
+            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => return Meaning::Changing,
             name if INSTANCE.contains(name) => return Meaning::Instance,
             _ => {}
         }

@@ -23,7 +23,8 @@ impl Alert {
     /// in names of containers are kept: Docker Compose numbers replicas, but people number customers.
     pub(super) fn resource(&self, sender: &str) -> String {
         if let Some((namespace, pod)) = self.pod() {
-            return format!("{namespace}/{}", workload(pod));
+            let owner = self.text("k8smeta.workload.name").or_else(|| self.text("k8smeta.deployment.name"));
+            return format!("{namespace}/{}", owner.unwrap_or_else(|| workload(pod)));
         }
         let host = self.host(sender);
         let given_name = self.text("container.name").filter(|name| !is_generated(name));
@@ -66,7 +67,7 @@ impl Alert {
     }
 }
 
-/// Returns the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
+/// Guesses the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
 fn workload(pod: &str) -> &str {
     without_random_suffix(pod).unwrap_or_else(|| match pod.rsplit_once('-') {
         Some((name, end)) if !name.is_empty() && (is_random(end) || (end.len() <= 4 && is_number(end))) => name,

@@ -16,7 +16,7 @@ const REASON_BYTES_MAX: usize = 1024;
 const RECEIVER_PREFIX: &str = "receiver/";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename = "ComponentState", rename_all = "snake_case")]
 pub enum State {
     #[default]
     Ok,

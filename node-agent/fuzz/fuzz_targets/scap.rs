@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use libfuzzer_sys::fuzz_target;
 use tiercel_scap::file::{Reader, ScapError};
 use tiercel_scap::CaptureState;
-use tiercel_detection::{Engine, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, LoadOptions, Matching, OutputContext, RuleFile, RuleSet};
 
 thread_local! {
     /// Made once: the rules do not change and the engine keeps nothing of an event.
@@ -43,6 +43,6 @@ fn engine() -> Engine {
     let (rules, report) = RuleSet::load(&files, &options);
     assert!(report.is_ok(), "{report}");
     let context =
-        OutputContext { hostname: "fuzz".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+        OutputContext::new("fuzz".into(), TimeZone::UTC);
     Engine::new(rules, context)
 }

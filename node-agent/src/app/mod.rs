@@ -10,7 +10,7 @@ use actix::System;
 use anyhow::Context as _;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing::info;
+use tracing::{info, warn};
 
 use self::parts::{Parts, Watches};
 use self::running::Running;
@@ -18,10 +18,10 @@ use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::enrich::name_service::NameService;
-use crate::enrich::name_service::helper::Helper;
+use crate::helper::{self, Supervisor};
 use crate::self_protection::{privileges, seccomp};
 use crate::shutdown::{self, ShutdownSignal, Stop};
-use crate::{memory, metrics, status};
+use crate::{host_files, memory, metrics, status};
 
 /// Threads of the main runtime. The stages have their own threads.
 const RUNTIME_THREADS: usize = 2;
@@ -37,19 +37,25 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     System::with_tokio_rt(runtime).block_on(async {
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
-        let metrics = config
-            .webserver_listen
-            .map(|_| metrics::install())
+        let metrics = (config.webserver_listen.is_some() || config.snapshots.is_some())
+            .then(metrics::install)
             .transpose()
             .context("failed to install the metrics recorder")?;
         let mut supervision = Supervision::new(failure);
+        if watches.is_some() {
+            supervision.add_probe(helper::report_health);
+        }
 
         let parts = Parts::build(config, watches, &mut supervision)?;
         let engine_name = parts.engine_name;
-        let running = Running::start(config, config_source, hangup, parts, &mut supervision).await?;
+        let running = Running::start(config, metrics.as_ref(), config_source, hangup, parts, &mut supervision).await?;
         seccomp::restrict(config.starts_programs());
-        let status = metrics.map(|metrics| supervision.into_status(metrics, engine_name));
-        let server = config.webserver_listen.zip(status).map(|(listen, status)| status::serve(listen, status));
+        let status = supervision.start(metrics, engine_name);
+        let server = config
+            .webserver_listen
+            .zip(status)
+            .map(|(listen, status)| status::serve(listen, &config.webserver, status))
+            .transpose()?;
         settle_memory();
         info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent is ready");
 
@@ -67,10 +73,15 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 fn drop_privileges(config: &Config, config_source: &dyn ConfigSource) -> anyhow::Result<Option<Watches>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
     let watches = is_live.then(|| Watches::open(config, config_source.files()));
-    let helper = is_live.then(Helper::start);
+    if let Some(Err(error)) = is_live.then(Supervisor::start) {
+        warn!(%error, "failed to start tiercel-helper");
+    }
     memory::raise_locked_memory_limit();
     privileges::restrict(config)?;
-    helper.into_iter().for_each(NameService::start);
+    if is_live {
+        host_files::check_access();
+        NameService::start();
+    }
     Ok(watches)
 }
 

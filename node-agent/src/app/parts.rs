@@ -79,7 +79,6 @@ impl Parts {
             drop_policy: config.capture.event_drops.clone(),
             failure: supervision.failure.clone(),
             shutdown_report: Arc::clone(&supervision.shutdown_report),
-            progress: supervision.progress("detect"),
         };
         let threads = config.threads.unwrap_or_else(default_threads);
         let mut detector = Detector::with_threads(enricher, rules.rules, context.clone(), threads);

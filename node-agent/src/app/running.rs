@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use anyhow::Context as _;
+use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_detection::OutputContext;
 use tokio::signal::unix::Signal;
 use tokio::time::Instant;
@@ -26,7 +27,7 @@ use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
 use crate::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
-use crate::status::Server;
+use crate::status::{self, Server, Stage, report_problem};
 use crate::uplink::{ConnectionState, UplinkHandle};
 
 /// Part of the grace period that is reserved for the steps after capture, which waits while detection is busy.
@@ -50,6 +51,7 @@ pub(super) struct Running {
 impl Running {
     pub(super) async fn start(
         config: &Config,
+        metrics: Option<&PrometheusHandle>,
         config_source: Box<dyn ConfigSource>,
         hangup: Signal,
         parts: Parts,
@@ -63,9 +65,11 @@ impl Running {
             report_lost_alerts(uplink, &context, &detect).await?;
         }
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
-        let self_protection =
-            monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture, supervision));
+        let self_protection = monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture));
         let audit = kubernetes_audit::start(&config.kubernetes_audit, &detect.clone().recipient())?;
+        if let Some((snapshots, metrics)) = config.snapshots.clone().zip(metrics) {
+            status::start_snapshots(snapshots, metrics.clone(), context.clone(), detect.clone().recipient())?;
+        }
         let RuleSources { loader, watch, bundles } = rule_sources;
         let reloader = Reloader {
             config_source,
@@ -133,13 +137,8 @@ async fn start_capture(
     detect: &Addr<DetectActor>,
     supervision: &mut Supervision,
 ) -> anyhow::Result<Addr<CaptureActor>> {
-    let capture = CaptureActor::new(
-        source,
-        detect.clone().recipient(),
-        detect.clone().recipient(),
-        supervision.progress("capture_loop"),
-        supervision.failure.clone(),
-    );
+    let capture =
+        CaptureActor::new(source, detect.clone().recipient(), detect.clone().recipient(), supervision.failure.clone());
     let capabilities = capture.capabilities();
     supervision.check_hooks(capabilities.clone(), engine_name);
     let capture = start_on_arbiter(c"capture", capture.with_shutdown_report(Arc::clone(&supervision.shutdown_report)));
@@ -154,7 +153,6 @@ fn start_self_protection(
     context: &OutputContext,
     detect: &Addr<DetectActor>,
     capture: &Addr<CaptureActor>,
-    supervision: &mut Supervision,
 ) -> Option<Addr<SelfProtectionActor>> {
     let monitor = Monitor::start(options, now(), context);
     gauge("tiercel_agent_self_protection_active", "1 if the BPF programs of self-protection are loaded.")
@@ -163,13 +161,16 @@ fn start_self_protection(
         Ok(monitor) => {
             let detect = detect.clone().recipient();
             let capture = capture.clone().recipient();
-            let progress = supervision.progress("self_protection");
-            let actor = SelfProtectionActor::new(monitor, context.clone(), detect, capture, progress);
+            let actor = SelfProtectionActor::new(monitor, context.clone(), detect, capture);
             Some(start_on_arbiter(c"self-protection", actor))
         }
         Err(error) => {
             let error = format!("{:#}", anyhow::Error::new(error));
             error!(error, "self-protection is disabled: failed to load BPF programs");
+            report_problem(
+                Stage::SelfProtection.name(),
+                Some(format!("attacks on the agent are not reported: {error}")),
+            );
             None
         }
     }

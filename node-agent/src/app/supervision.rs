@@ -1,70 +1,143 @@
-//! What all stages report to: failures, lost events, and the checks behind `/readyz`.
+//! What all stages report to: failures and lost events. It also watches the components, and shows their states.
 
+use std::collections::BTreeMap;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
+use tiercel_health::{Component, State};
+use tracing::{info, warn};
 
 use crate::capture::SharedCapabilities;
+use crate::metrics::gauge_with;
 use crate::rules::RulesState;
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{Check, PROGRESS_TIMEOUT, Progress, Readiness, Status};
+use crate::status::{PROGRESS_TIMEOUT, Stage, Status, components};
 use crate::uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Rounds with a stalled stage after which the agent asks to be restarted. The cluster has raised its alert by then.
+const STALLED_ROUNDS_MAX: u32 = 20;
+
+/// Sets the state of a component that cannot do so itself. It must not block.
+type Probe = Box<dyn Fn() + Send + Sync>;
 
 pub(super) struct Supervision {
     pub(super) failure: Failure,
     pub(super) shutdown_report: Arc<ShutdownReport>,
     pub(super) rules: RulesState,
-    readiness: Readiness,
+    probes: Vec<Probe>,
     uplink: Option<UplinkHandle>,
 }
 
 impl Supervision {
     pub(super) fn new(failure: Failure) -> Self {
-        let rules = RulesState::default();
-        let mut readiness = Readiness::default();
-        let checked = rules.clone();
-        readiness.add(move || checked.check());
-        Self { failure, shutdown_report: Arc::default(), rules, readiness, uplink: None }
+        Self {
+            failure,
+            shutdown_report: Arc::default(),
+            rules: RulesState::default(),
+            probes: Vec::new(),
+            uplink: None,
+        }
     }
 
-    /// Returns the heartbeat of an actor. `/readyz` fails when it stops.
-    pub(super) fn progress(&mut self, name: &'static str) -> Arc<Progress> {
-        let progress = Progress::new(name);
-        let checked = Arc::clone(&progress);
-        self.readiness.add(move || checked.check());
-        progress
+    pub(super) fn add_probe(&mut self, probe: impl Fn() + Send + Sync + 'static) {
+        self.probes.push(Box::new(probe));
     }
 
-    /// Lets `/readyz` fail while a hook that the rules need is not attached.
+    /// Capture has failed while a hook that the rules need is not attached.
     pub(super) fn check_hooks(&mut self, capabilities: SharedCapabilities, engine_name: &'static str) {
-        self.readiness.add(move || {
+        self.add_probe(move || {
             let capabilities = capabilities.get();
-            let detail = format!("{engine_name}: {}", capabilities.hook_states().join(" "));
-            Check { name: "capture", ok: capabilities.is_complete(), detail }
+            let reason = format!("{engine_name}: {}", capabilities.hook_states().join(" "));
+            components().set("capture", if capabilities.is_complete() { State::Ok } else { State::Failed }, &reason);
         });
     }
 
     pub(super) fn check_uplink(&mut self, uplink: &UplinkHandle) {
-        for check in [uplink_check, certificate_check] {
-            let uplink = uplink.clone();
-            self.readiness.add(move || check(&uplink));
-        }
         self.uplink = Some(uplink.clone());
+        let uplink = uplink.clone();
+        self.add_probe(move || check_uplink(&uplink));
     }
 
-    pub(super) fn into_status(self, metrics: PrometheusHandle, engine_name: &'static str) -> Status {
-        let Self { readiness, rules, uplink, .. } = self;
+    /// Starts watching the components. Returns the data of the status server, if there are metrics.
+    pub(super) fn start(self, metrics: Option<PrometheusHandle>, engine_name: &'static str) -> Option<Status> {
+        let Self { probes, rules, uplink, .. } = self;
+        let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
+        let is_stuck = Arc::new(AtomicBool::new(false));
+        actix_rt::spawn(watch(probe.clone(), Arc::clone(&is_stuck)));
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh = Box::new(move || uplink.iter().for_each(|(uplink, metrics)| metrics.publish(&uplink.status())));
-        Status { readiness, metrics, engine_name, refresh, rules: Box::new(move || rules.to_json()) }
+        Some(Status {
+            probe,
+            is_stuck,
+            metrics: metrics?,
+            engine_name,
+            refresh,
+            rules: Box::new(move || rules.to_json()),
+        })
     }
 }
 
+/// Logs and publishes each change of a state, and tells the service manager whether the agent is alive.
+async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
+    let mut known = BTreeMap::new();
+    let mut stalled_rounds = 0;
+    loop {
+        probe();
+        let all = components().all();
+        for component in &all {
+            let previous = known.insert(component.name.clone(), component.state);
+            if previous != Some(component.state) {
+                publish(component, previous);
+            }
+        }
+        let is_stalled = |it: &Component| it.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*it.name);
+        stalled_rounds = if all.iter().any(is_stalled) { stalled_rounds + 1 } else { 0 };
+        is_stuck.store(stalled_rounds >= STALLED_ROUNDS_MAX, Ordering::Relaxed);
+        let message = if stalled_rounds < STALLED_ROUNDS_MAX { "WATCHDOG=1" } else { "WATCHDOG=trigger" };
+        if let Err(error) = notify_systemd(message) {
+            warn!(%error, "failed to notify the watchdog of systemd");
+        }
+        tokio::time::sleep(ROUND_INTERVAL).await;
+    }
+}
+
+fn publish(Component { name, state, reason, .. }: &Component, previous: Option<State>) {
+    for other in State::ALL {
+        let labels = [("component", name.clone()), ("state", other.name().to_owned())];
+        gauge_with("tiercel_agent_component_state", "1 for the current state of each component.", &labels)
+            .set(u8::from(other == *state));
+    }
+    if *state != State::Ok {
+        warn!(component = name, state = state.name(), reason, "component needs attention");
+    } else if previous.is_some() {
+        info!(component = name, "component has recovered");
+    }
+}
+
+/// Does nothing unless the unit has `WatchdogSec`. See sd_notify(3).
+fn notify_systemd(message: &str) -> std::io::Result<()> {
+    let Some((path, _)) = std::env::var_os("NOTIFY_SOCKET").zip(std::env::var_os("WATCHDOG_USEC")) else {
+        return Ok(());
+    };
+    let address = path
+        .as_bytes()
+        .strip_prefix(b"@")
+        .map_or_else(|| SocketAddr::from_pathname(&path), SocketAddr::from_abstract_name);
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to_addr(message.as_bytes(), &address?).map(drop)
+}
+
 /// The uplink is healthy without a connection, as long as alerts are stored on disk.
-fn uplink_check(uplink: &UplinkHandle) -> Check {
+fn check_uplink(uplink: &UplinkHandle) {
     let status = uplink.status();
-    let elapsed = status.progress_at.elapsed();
-    let ok = uplink.is_running() && elapsed <= PROGRESS_TIMEOUT && !status.spool.is_degraded;
     let connection = match status.connection {
         ConnectionState::Connected { address } => format!("connected to {address}"),
         ConnectionState::Connecting { address } => format!("connecting to {address}"),
@@ -72,15 +145,17 @@ fn uplink_check(uplink: &UplinkHandle) -> Check {
             format!("not connected ({})", reason.as_deref().unwrap_or("no attempt yet"))
         }
     };
-    let disk = if status.spool.is_degraded { ", spool cannot be written to disk" } else { "" };
-    let pending = status.spool.pending;
-    let detail = format!("{connection}, {pending} alerts pending, last progress {} ms ago{disk}", elapsed.as_millis());
-    Check { name: "uplink", ok, detail }
-}
-
-/// Unlike a connection, a certificate does not recover without an operator.
-fn certificate_check(uplink: &UplinkHandle) -> Check {
-    let verified = uplink.verify_certificate();
-    let detail = verified.as_ref().map_or_else(ToString::to_string, |()| "valid".to_owned());
-    Check { name: "certificate", ok: verified.is_ok(), detail }
+    let (state, reason) = if !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT {
+        (State::Failed, "the spool makes no progress, so no alert is sent; check its disk".to_owned())
+    } else if status.spool.is_degraded {
+        (State::Failed, format!("{connection}, spool cannot be written to disk"))
+    } else {
+        (State::Ok, format!("{connection}, {} alerts pending", status.spool.pending))
+    };
+    components().set("uplink", state, &reason);
+    // Unlike a connection, a certificate does not recover without an operator.
+    match uplink.verify_certificate() {
+        Ok(()) => components().set("certificate", State::Ok, "valid"),
+        Err(error) => components().set("certificate", State::Failed, &error.to_string()),
+    }
 }

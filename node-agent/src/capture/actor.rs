@@ -14,11 +14,9 @@ use tracing::{debug, error, info, warn};
 
 use super::metrics::{CaptureMetrics, publish_hooks};
 use super::ring::SETTLE_NS;
-use super::{
-    DropReport, KernelEvent, Progress as SourceProgress, Repair, RequiredSyscalls, SharedCapabilities, Source,
-};
+use super::{DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source};
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{HEARTBEAT, Progress};
+use crate::status::{HEARTBEAT, Stage};
 
 /// Control messages only; events do not pass through the mailbox.
 const MAILBOX_MAX: usize = 16;
@@ -74,7 +72,6 @@ pub struct CaptureActor {
     pending: Option<KernelEventBatch>,
     metrics: CaptureMetrics,
     capabilities: SharedCapabilities,
-    progress: Arc<Progress>,
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     finished: bool,
@@ -94,7 +91,6 @@ impl CaptureActor {
         source: Box<dyn Source>,
         detect: Recipient<KernelEventBatch>,
         drops: Recipient<DropCounts>,
-        progress: Arc<Progress>,
         failure: Failure,
     ) -> Self {
         let actor = Self {
@@ -104,7 +100,6 @@ impl CaptureActor {
             pending: None,
             metrics: CaptureMetrics::default(),
             capabilities: SharedCapabilities::default(),
-            progress,
             failure,
             shutdown_report: Arc::default(),
             finished: false,
@@ -151,7 +146,7 @@ impl CaptureActor {
         }
     }
 
-    fn read_batch(&mut self) -> SourceProgress {
+    fn read_batch(&mut self) -> Progress {
         let mut batch = Vec::new();
         let result = self.source.next_batch(&mut batch);
         self.shutdown_report.count_received(batch.len());
@@ -163,7 +158,7 @@ impl CaptureActor {
             Err(error) => {
                 error!(%error, "failed to read events");
                 self.failure.report("the event source has failed");
-                SourceProgress::Finished
+                Progress::Finished
             }
         }
     }
@@ -176,13 +171,13 @@ impl CaptureActor {
                 return Some(RETRY);
             }
             match self.read_batch() {
-                SourceProgress::More => {}
-                SourceProgress::CaughtUp if self.pending.is_none() => return Some(self.source.poll_interval()),
-                SourceProgress::CaughtUp => {
+                Progress::More => {}
+                Progress::CaughtUp if self.pending.is_none() => return Some(self.source.poll_interval()),
+                Progress::CaughtUp => {
                     let delay = if self.send_pending() { self.source.poll_interval() } else { RETRY };
                     return Some(delay);
                 }
-                SourceProgress::Finished => {
+                Progress::Finished => {
                     if !self.finished {
                         info!("event source has ended");
                     }
@@ -232,7 +227,7 @@ impl CaptureActor {
     }
 
     fn heartbeat(&mut self) {
-        self.progress.beat();
+        Stage::Capture.report_progress();
         self.source.refresh();
         let report = self.source.drops();
         self.metrics.publish(&report);
@@ -263,6 +258,7 @@ impl Actor for CaptureActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        Stage::Capture.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
         self.watch_ring_buffers(ctx);
@@ -323,7 +319,7 @@ impl Handler<StopCapture> for CaptureActor {
         while !self.finished && last.len() < LAST_BATCHES_MAX {
             let progress = self.read_batch();
             last.extend(self.pending.take());
-            if progress != SourceProgress::More {
+            if progress != Progress::More {
                 break;
             }
         }

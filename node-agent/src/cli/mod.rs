@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use tiercel_agent::config::{Config, Format};
-use tiercel_agent::enrich::name_service::helper;
+use tiercel_agent::{enrich, helper};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_proto::error::Chain;
@@ -68,9 +68,9 @@ enum Command {
     Replay(replay::Arguments),
     /// Run with Falco's flags and configuration. A link named `falco` does the same
     Falco(Box<falco::Arguments>),
-    /// Look up users and groups for the agent that has started this process
+    /// Run lookups for the agent that has started this process
     #[command(name = helper::COMMAND, hide = true)]
-    NameService,
+    Helper { role: helper::Role },
     #[command(flatten)]
     Generate(Generate),
 }
@@ -135,7 +135,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Record(arguments) => record::record(&arguments),
         Command::Replay(arguments) => replay::replay(&arguments),
         Command::Falco(arguments) => falco::run(&arguments),
-        Command::NameService => helper::serve().map(|()| true),
+        Command::Helper { role } => helper::serve(role, enrich::LOOKUPS).map(|()| true),
         Command::Generate(generate) => generate.run(Cli::command()).map(|()| true).map_err(Into::into),
     };
     match result {

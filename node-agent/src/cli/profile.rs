@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use tiercel_agent::capture::Progress;
 use tiercel_agent::input::Input;
 use tiercel_agent::{rules, scap};
-use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, RuleSet};
 
 use super::stdout;
 
@@ -108,11 +108,7 @@ struct Profiler {
 impl Profiler {
     fn new(rules: RuleSet) -> Self {
         let costs = vec![Cost::default(); rules.rules().len()];
-        let context = OutputContext {
-            hostname: "localhost".into(),
-            time_zone: TimeZone::UTC,
-            time_format: TimeFormat::default(),
-        };
+        let context = OutputContext::new("localhost".into(), TimeZone::UTC);
         Self { engine: Engine::new(rules, context), chunk: Vec::new(), costs, all_rules: Cost::default() }
     }
 

@@ -12,7 +12,7 @@ use tiercel_agent::detect::default_threads;
 use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
 use tiercel_agent::rules;
-use tiercel_detection::{Engine, OutputContext, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, OutputContext, RuleSet};
 
 use super::{OutputFormat, stdout};
 
@@ -62,8 +62,7 @@ fn capture(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyho
 fn audit_log(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
     let mut log = AuditFile::open(&arguments.file)?;
     // The log does not contain the host name of the API server.
-    let context =
-        OutputContext { hostname: "".into(), time_zone: TimeZone::system(), time_format: TimeFormat::default() };
+    let context = OutputContext::new("".into(), TimeZone::system());
     let mut engine = Engine::new(rules, context);
     let mut alerts = Vec::new();
     while let Some(event) = log.next_event()? {

@@ -12,7 +12,7 @@ use tiercel_agent::rules::{self, builtin};
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
 use tiercel_detection::rule::Diagnostic;
-use tiercel_detection::{Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet};
 
 use super::{profile, stdout};
 
@@ -230,5 +230,5 @@ fn files_or_builtin(files: &[PathBuf]) -> Result<Vec<RuleFile>, rules::ReadError
 
 /// Returns a fixed context, so that the output is the same on every machine.
 fn output_context() -> OutputContext {
-    OutputContext { hostname: "localhost".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() }
+    OutputContext::new("localhost".into(), TimeZone::UTC)
 }

@@ -55,12 +55,47 @@ pub struct Config {
     pub self_protection: SelfProtectionConfig,
     /// Address of the web server, if there is one.
     pub webserver_listen: Option<SocketAddr>,
+    pub webserver: WebserverOptions,
+    /// Snapshots of the metrics, if they are enabled.
+    pub snapshots: Option<SnapshotConfig>,
     /// Format of the time at the start of an alert.
     pub time_format: TimeFormat,
     /// The agent stops by itself after this time.
     pub time_limit: Option<Duration>,
     /// To find out which keys have changed since the start.
     pub keys: KeyHashes,
+}
+
+/// The settings of the web server that only `falco.yaml` has.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WebserverOptions {
+    pub health_path: String,
+    pub serves_metrics: bool,
+    /// A PEM file with the certificate and the key, for TLS.
+    pub certificate: Option<PathBuf>,
+    /// Threads; one is enough for probes and scrapes.
+    pub workers: usize,
+}
+
+impl Default for WebserverOptions {
+    fn default() -> Self {
+        Self { health_path: "/healthz".to_owned(), serves_metrics: true, certificate: None, workers: 1 }
+    }
+}
+
+/// `metrics` in `falco.yaml`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SnapshotConfig {
+    pub interval: Duration,
+    /// Whether each snapshot is an alert.
+    pub as_alert: bool,
+    /// Gets a line of JSON for each snapshot.
+    pub file: Option<PathBuf>,
+    /// Beginnings of the keys that are left out.
+    pub omitted: Vec<&'static str>,
+    pub with_zeros: bool,
+    /// Otherwise memory is in kilobytes.
+    pub in_megabytes: bool,
 }
 
 /// Rules that events are tested against.

@@ -69,6 +69,8 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
             .and_then(|listen| address(&listen, document))
             .or(Some(WEBSERVER_LISTEN_DEFAULT)),
         time_format: TimeFormat::default(),
+        webserver: super::WebserverOptions::default(),
+        snapshots: None,
         time_limit: None,
         node_name,
         keys: document.key_hashes(),

@@ -88,7 +88,7 @@ impl Engine {
 
     /// Returns whether this socket may know containers of the given engine. Docker and containerd use the same cgroup
     /// paths, also in pods.
-    fn may_know(self, engine: &str) -> bool {
+    pub(super) fn may_know(self, engine: &str) -> bool {
         match self {
             Self::Podman => engine == "podman",
             Self::Docker => matches!(engine, "docker" | "containerd"),

@@ -25,7 +25,7 @@ use crate::kubernetes_audit::AuditBatch;
 use crate::outputs::Outputs;
 use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{HEARTBEAT, Progress};
+use crate::status::{HEARTBEAT, Stage};
 use crate::uplink::{NodeReport, UplinkHandle};
 
 /// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit bounds the memory.
@@ -86,8 +86,6 @@ pub struct Dependencies {
     pub failure: Failure,
     /// Counts what was lost during shutdown.
     pub shutdown_report: Arc<ShutdownReport>,
-    /// The heartbeat of the actor.
-    pub progress: Arc<Progress>,
 }
 
 /// The actor around a [`Detector`].
@@ -101,7 +99,6 @@ pub struct DetectActor {
     dropped: DroppedEvents,
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
-    progress: Arc<Progress>,
     subscribers: Option<RuleSubscribers>,
     /// The mailbox of capture was full when the rules changed. The message is sent again with the next heartbeat.
     must_notify_capture: bool,
@@ -116,8 +113,7 @@ pub struct DetectActor {
 
 impl DetectActor {
     pub fn new(detector: Detector, dependencies: Dependencies) -> Self {
-        let Dependencies { context, outputs, forwarder, drop_policy, failure, shutdown_report, progress } =
-            dependencies;
+        let Dependencies { context, outputs, forwarder, drop_policy, failure, shutdown_report } = dependencies;
         let (express, requests) = Express::new();
         Self {
             detector,
@@ -128,7 +124,6 @@ impl DetectActor {
             dropped: DroppedEvents::default(),
             failure,
             shutdown_report,
-            progress,
             subscribers: None,
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
@@ -185,7 +180,8 @@ impl DetectActor {
     }
 
     fn heartbeat(&mut self) {
-        self.progress.beat();
+        Stage::Detect.report_progress();
+        self.detector.renew_metadata();
         self.metrics.publish(&self.detector);
         if self.must_notify_capture {
             self.notify_capture();
@@ -233,6 +229,7 @@ impl Actor for DetectActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        Stage::Detect.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
         ctx.run_interval(TICK, Self::tick);
     }

@@ -100,6 +100,11 @@ impl Detector {
         self.evaluate_ready()
     }
 
+    /// Renews the metadata of containers. Must be called once per second.
+    pub fn renew_metadata(&mut self) {
+        self.enricher.renew_containers();
+    }
+
     /// Takes the current number of dropped events. If the process table may have become wrong, it is resynchronised.
     pub fn update_drops(&mut self, dropped: &DroppedEvents) {
         let dropped = dropped.of_processes();

@@ -268,7 +268,6 @@ impl Interval {
 mod tests {
     use expect_test::{Expect, expect};
     use jiff::tz::TimeZone;
-    use tiercel_detection::TimeFormat;
 
     use super::*;
     use crate::capture::ClassDrops;
@@ -300,8 +299,7 @@ mod tests {
     /// Each step: second, and the arguments of [`report`].
     #[track_caller]
     fn check(policy: DropPolicy, steps: &[(u64, u64, u64, u64)], expected: Expect) {
-        let context =
-            OutputContext { hostname: "web-1".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+        let context = OutputContext::new("web-1".into(), TimeZone::UTC);
         let mut log = DropLog::new(policy, Timestamp(0));
         let mut text = String::new();
         let mut end = Timestamp(0);

@@ -25,6 +25,9 @@ const POLL_NS: u64 = 2_000_000;
 /// Time for which a removed container is kept; longer than events may wait for its metadata.
 const REMOVED_KEPT_NS: u64 = 30_000_000_000;
 
+/// Interval at which missing metadata is requested again, and at which each runtime is checked.
+const REPEAT_SECONDS: u64 = 10;
+
 /// The container of a cgroup path.
 #[derive(Debug, Clone)]
 struct Cgroup {
@@ -53,6 +56,8 @@ struct KnownContainer {
     pending: Pending,
     /// Its cgroup was removed. If a cgroup with the same name is created, it is another or a restarted container.
     is_removed: bool,
+    /// The value of [`Containers::seconds`] when it was added.
+    added_at: u64,
 }
 
 /// Counters of containers.
@@ -88,6 +93,8 @@ pub(super) struct Containers {
     /// Number of containers with pending metadata.
     pending: usize,
     polled_ns: u64,
+    /// Calls of [`Containers::renew`].
+    seconds: u64,
     /// IDs of removed containers and the time of their removal, in ascending order.
     removed: VecDeque<(u64, Text)>,
     counts: TableCounts,
@@ -273,7 +280,7 @@ impl Containers {
     ) -> KnownContainer {
         self.pending += usize::from(is_requested);
         let pending = if is_requested { Pending::Metadata } else { Pending::Nothing };
-        KnownContainer { container, from_state, pending, is_removed: false }
+        KnownContainer { container, from_state, pending, is_removed: false, added_at: self.seconds }
     }
 
     /// Fetches metadata at most once per [`POLL_NS`]; returns the updated containers.
@@ -290,17 +297,45 @@ impl Containers {
         if self.pending == 0 {
             return Vec::new();
         }
-        host.container_updates().into_iter().filter_map(|update| self.update(&update)).collect()
+        host.container_updates().into_iter().filter_map(|update| self.update(&update, host)).collect()
     }
 
-    fn update(&mut self, update: &ContainerUpdate) -> Option<Arc<Container>> {
+    /// Repeats the requests that are due; returns the updated containers. A runtime is checked with one of its running
+    /// containers, because any other request would start a Docker daemon that was stopped.
+    pub(super) fn renew(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
+        self.seconds += 1;
+        let updates = host.container_updates();
+        let mut updated: Vec<_> = updates.iter().filter_map(|update| self.update(update, host)).collect();
+        let mut checked = FxHashSet::default();
+        for known in self.containers.values_mut().filter(|known| !known.is_removed) {
+            let Container { full_id, engine, image_repository, .. } = &*known.container;
+            let is_known = image_repository.is_some();
+            let is_due = match is_known {
+                true => self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone()),
+                false => (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS),
+            };
+            if is_due && known.pending != Pending::Remainder && host.repeat_request(full_id, engine, is_known) {
+                self.pending += usize::from(known.pending == Pending::Nothing);
+                known.pending = Pending::Remainder;
+            }
+            if let Some(container) = with_current_pod(&known.container, host) {
+                known.container = container.clone();
+                updated.push(container);
+            }
+        }
+        updated
+    }
+
+    fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
         let known = self.containers.get_mut(&update.id)?;
         if known.pending != Pending::Nothing {
             known.pending = if update.is_partial { Pending::Remainder } else { Pending::Nothing };
             self.pending -= usize::from(!update.is_partial);
         }
-        known.container = describe::from_details(&update.id, update.details.as_deref()?);
-        Some(known.container.clone())
+        let container = describe::from_details(&update.id, update.details.as_deref()?);
+        let container = with_current_pod(&container, host).unwrap_or(container);
+        let previous = std::mem::replace(&mut known.container, container.clone());
+        (previous != container).then_some(container)
     }
 
     /// Returns whether events of the container with this full ID must wait for its metadata.
@@ -366,4 +401,10 @@ impl Containers {
         self.removed.retain(|(_, id)| remaining.contains(id));
         self.pending = self.containers.values().filter(|known| known.pending != Pending::Nothing).count();
     }
+}
+
+/// Returns the container with the current objects of its pod, if they have changed.
+fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
+    let pod_objects = host.pod_objects(container.pod_uid.as_ref()?).filter(|it| *it != container.pod_objects)?;
+    Some(Arc::new(Container { pod_objects, ..container.clone() }))
 }

@@ -134,11 +134,13 @@ impl FileIdentities {
 
     fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) {
         self.refreshed_ns = Some(now_ns);
-        self.files.clear();
-        if self.paths.is_empty() {
+        let timeouts = host.timeouts();
+        let files = if self.paths.is_empty() { Vec::new() } else { host.named_files(&self.paths) };
+        if host.timeouts() > timeouts {
             return;
         }
-        let mut files = host.named_files(&self.paths).into_iter().peekable();
+        self.files.clear();
+        let mut files = files.into_iter().peekable();
         while let Some(NamedFile { path, device, inode }) = files.next() {
             let known = self.files.entry((device, inode)).or_default();
             known.volume =

@@ -25,3 +25,19 @@ pub use linux_host::LinuxHost;
 pub use metrics::EnrichMetrics;
 pub use on_demand::OnDemandState;
 pub use process::PROCESSES_MAX;
+
+/// All lookups, for the workers that run them.
+pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
+    &crate::helper::NAMED_FILES,
+    &linux_host::CONTAINER,
+    &linux_host::accounts::OF_CONTAINER,
+    &linux_host::accounts::OF_HOST,
+    &linux_host::resolve::RESOLVE,
+    &linux_host::scan::BRIEF,
+    &linux_host::scan::PROCESS,
+    &name_service::getent::GETENT,
+    &on_demand::DESCRIPTOR,
+    &on_demand::FD_COUNT,
+    &on_demand::FD_KINDS,
+    &on_demand::RESOURCES,
+];

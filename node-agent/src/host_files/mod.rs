@@ -11,16 +11,19 @@ use std::fs::{self, File};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
 pub use named_files::NamedFile;
-pub(crate) use named_files::{NAMED_PATHS_MAX, named_files, named_files_with_volumes};
-pub(crate) use namespaces::{host_namespaces, namespaces};
+pub(crate) use named_files::{NAMED_PATHS_MAX, named_files};
+pub(crate) use namespaces::{host_namespaces, mount_namespace, namespaces};
 
 /// The agent has the files of the host if these are the same as for init. Its mount namespace can differ on the host too.
 const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
+
+/// `PROC_PID_INIT_INO`
+const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
 
 static MOUNTED_ROOT: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| fs::canonicalize(std::env::var_os("HOST_ROOT")?).ok().filter(|root| root != Path::new("/")));
@@ -42,6 +45,35 @@ static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
 /// Returns whether the host has other files than the agent.
 pub(crate) fn is_in_pod() -> bool {
     !ROOTS.is_empty()
+}
+
+static HAS_ENTERED_HOST: OnceLock<bool> = OnceLock::new();
+
+/// Makes the root directory of the host that of this process.
+pub(crate) fn enter_host() {
+    let chroot = || std::os::unix::fs::chroot(host_root_of(Path::new("/bin/getent"))).is_ok();
+    HAS_ENTERED_HOST.get_or_init(|| (!is_in_pod() || chroot()) && std::env::set_current_dir("/").is_ok());
+}
+
+pub(crate) fn has_entered_host() -> bool {
+    HAS_ENTERED_HOST.get() == Some(&true)
+}
+
+/// Reports if the agent runs in a container and takes the files of its image for those of the host.
+pub(crate) fn check_access() {
+    const PROBLEM: &str = "the agent has no access to the root directory of the host, so names of users and paths in rules refer \
+        to its own image; run it in the PID namespace of the host with the capability SYS_PTRACE, or set HOST_ROOT";
+    let has_host_root = ROOTS.iter().any(|root| open_in(root, Path::new("/etc")).is_some())
+        || namespaces(1)[0] == INITIAL_PID_NAMESPACE;
+    if has_host_root {
+        return;
+    }
+    if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"].iter().any(|name| std::env::var_os(name).is_some()) {
+        crate::status::report_problem("host_files", Some(PROBLEM.to_owned()));
+    } else if ["/.dockerenv", "/run/.containerenv"].iter().any(|marker| Path::new(marker).exists()) {
+        // Some virtual machines are made from images of containers, and have these files too.
+        tracing::warn!("if this is a container, {PROBLEM}");
+    }
 }
 
 /// Returns /proc of the host, which has the process IDs of the BPF programs.

@@ -23,18 +23,13 @@ pub struct NamedFile {
     pub inode: u64,
 }
 
-/// Returns the files that currently exist at these paths, with the devices that records contain.
-pub(crate) fn named_files(paths: &[Text]) -> Vec<NamedFile> {
-    let mounts = Mounts::read();
-    paths.iter().filter_map(|path| Some(named_file(path, &mounts)?.0)).collect()
-}
-
-/// Like [`named_files`]. A file for which `stat` reports another device is followed by a copy with that one.
-pub(crate) fn named_files_with_volumes(paths: &[Text]) -> Vec<NamedFile> {
+/// Returns the files that currently exist at the paths, with the devices that records contain. With `with_volumes`, a file for
+/// which `stat` reports another device is followed by a copy with that one. It can block.
+pub(crate) fn named_files((paths, with_volumes): (Vec<Text>, bool)) -> Vec<NamedFile> {
     let mounts = Mounts::read();
     let mut files = Vec::new();
     for (file, device) in paths.iter().filter_map(|path| named_file(path, &mounts)) {
-        let in_volume = (device != file.device).then(|| NamedFile { device, ..file.clone() });
+        let in_volume = (with_volumes && device != file.device).then(|| NamedFile { device, ..file.clone() });
         files.push(file);
         files.extend(in_volume);
     }

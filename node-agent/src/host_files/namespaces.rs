@@ -6,10 +6,15 @@ use super::host_proc;
 
 /// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those that cannot be read.
 pub(crate) fn namespaces(pid: u32) -> [u32; 4] {
-    ["pid", "mnt", "net", "user"].map(|name| {
-        let link = std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default();
-        inode(&link).unwrap_or(0)
-    })
+    ["pid", "mnt", "net", "user"].map(|name| namespace(pid, name))
+}
+
+pub(crate) fn mount_namespace(pid: u32) -> u32 {
+    namespace(pid, "mnt")
+}
+
+fn namespace(pid: u32, name: &str) -> u32 {
+    inode(&std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default()).unwrap_or(0)
 }
 
 /// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces are hidden. Then those of

@@ -169,7 +169,10 @@ impl Outputs {
     fn start_grpc(&mut self) -> anyhow::Result<()> {
         for (config, mut stats) in std::mem::take(&mut self.pending_grpc) {
             match Grpc::start(&config, stats.clone(), &mut self.threads) {
-                Ok(grpc) => self.grpc.push(grpc),
+                Ok(grpc) => {
+                    stats.recovered();
+                    self.grpc.push(grpc);
+                }
                 Err(error) if error.is::<io::Error>() => {
                     stats.log_failure(&format_args!("{error:#}"));
                     self.pending_grpc.push((config, stats));

@@ -8,6 +8,7 @@ use metrics::Counter;
 use tracing::{info, warn};
 
 use crate::metrics::{counter, counter_with};
+use crate::status::report_problem;
 
 /// Why an alert was not written. The counters exist from the start, so that the first failure is visible as an increase.
 const REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];
@@ -112,8 +113,14 @@ impl OutputStats {
     pub(super) fn written(&mut self) {
         self.written.increment(1);
         self.counters.completed.fetch_add(1, Ordering::Release);
+        self.recovered();
+    }
+
+    /// Ends a failure, if there is one.
+    pub(super) fn recovered(&mut self) {
         if std::mem::take(&mut self.is_failing) {
             info!(output = self.output, target = self.target, "output has recovered");
+            report_problem(&format!("output/{}", self.output), None);
         }
     }
 
@@ -127,6 +134,7 @@ impl OutputStats {
     pub(super) fn log_failure(&mut self, error: &dyn Display) {
         if !std::mem::replace(&mut self.is_failing, true) {
             warn!(%error, output = self.output, target = self.target, "failed to write alerts");
+            report_problem(&format!("output/{}", self.output), Some(format!("failed to write alerts: {error}")));
         }
     }
 

@@ -276,7 +276,7 @@ mod tests {
         assert!(loaded.report.is_ok(), "{}", loaded.report);
         assert!(loaded.description().len() < tiercel_proto::RULES_BYTES_MAX);
         assert!(loaded.rules.literal_paths().is_empty(), "they would displace the paths of other rules");
-        let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: Default::default() };
+        let context = OutputContext::new("".into(), TimeZone::UTC);
         assert_eq!(Engine::new(loaded.rules, context).check_examples(), (8, Vec::new()));
     }
 

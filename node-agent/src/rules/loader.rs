@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile, TimeFormat};
+use tiercel_detection::rule::{Code, FileReport};
+use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::{Bundle, BundleFile};
 use tracing::warn;
 
@@ -223,7 +224,9 @@ impl RuleLoader {
         let files = valid.map(|file| (file.name, file.text)).collect();
         self.unsaved = Some(SavedRules { inventory: inventory.clone(), files });
         let enabled = loaded.report.rules_enabled;
-        self.status = RulesStatus { files: loaded.digests.clone(), errors, active_errors, enabled, inventory };
+        let without_plugin = without_plugin(&loaded.report);
+        let files = loaded.digests.clone();
+        self.status = RulesStatus { files, errors, active_errors, enabled, inventory, without_plugin };
         loaded
     }
 }
@@ -234,9 +237,18 @@ fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
         bail!(one_line(error));
     }
     ensure!(loaded.report.rules_enabled > 0, "no rule is enabled");
-    let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+    let context = OutputContext::new("".into(), TimeZone::UTC);
     let (_, failures) = Engine::new(loaded.rules.clone(), context).check_examples();
     failures.first().map_or(Ok(()), |failure| bail!("{failure}"))
+}
+
+/// Counts the rules of unknown sources, and those with unknown fields in a file that requires an unknown plugin.
+fn without_plugin(report: &LoadReport) -> usize {
+    let of_file = |file: &FileReport| {
+        let count = |code| file.warnings.iter().filter(|warning| warning.code == code).count();
+        count(Code::UnknownSource) + if count(Code::UnknownPlugin) > 0 { count(Code::UnknownFilter) } else { 0 }
+    };
+    report.files.iter().map(of_file).sum()
 }
 
 fn read_errors(error: ReadError) -> FileErrors {

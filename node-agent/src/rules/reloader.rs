@@ -26,6 +26,7 @@ use crate::uplink::BundleExchange;
 const CHANGED: &str = "Tiercel internal: rules changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
 const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
+const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
 /// How often the limits of a trial are checked, and so about how long a wrong rule can raise alerts.
@@ -209,6 +210,12 @@ impl Reloader {
         info!(trigger, enabled = status.enabled, files = status.files.len(), "loaded rules");
         if status.enabled == 0 {
             error!("no rule is enabled: nothing will be detected");
+        }
+        if status.without_plugin > 0 || self.loader.config().options.lacks_plugins {
+            let message =
+                "Rules that need a plugin which is not built in or not loaded cannot match. The log names them.";
+            self.alert(PLUGIN_MISSING, Priority::Error, message, vec![number("rules", status.without_plugin as u64)])
+                .await;
         }
         if let Some(changes) = self.loader.take_changes() {
             changes.lists().for_each(|(kind, names)| count_changes(kind, names.len() as u64));

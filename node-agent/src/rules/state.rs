@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use serde_json::{Value, json};
+use tiercel_health::State;
 
 use super::files::FileDigest;
 use super::inventory::{InactiveReason, Inventory};
 use crate::clock::now;
 use crate::metrics::{gauge, gauge_with};
-use crate::status::Check;
+use crate::status::components;
 
 /// The file is active as it is on disk.
 const LOADED: &str = "loaded";
@@ -36,6 +37,8 @@ pub(super) struct RulesStatus {
     pub(super) enabled: usize,
     /// The rules in the active files.
     pub(super) inventory: Inventory,
+    /// The number of rules that are omitted because they need a plugin that is not built in or not configured.
+    pub(super) without_plugin: usize,
 }
 
 impl RulesStatus {
@@ -55,7 +58,23 @@ impl RulesStatus {
         names.map(|name| (name.as_str(), state(name))).collect()
     }
 
+    /// The rules have failed if none is enabled, or if some are missing because of errors.
+    fn report_health(&self) {
+        let errors = self.errors.values().flatten().count();
+        let mut parts = vec![format!("{} rules enabled, {errors} errors at the last load", self.enabled)];
+        let invalid = self.file_states().into_iter().filter(|(_, state)| *state != LOADED);
+        parts.extend(invalid.map(|(name, state)| format!("{name}: {state}")));
+        parts.extend((self.without_plugin > 0).then(|| format!("{} rules lack their plugin", self.without_plugin)));
+        let state = match (self.enabled > 0 && self.active_errors.is_empty(), errors + self.without_plugin) {
+            (false, _) => State::Failed,
+            (true, 0) => State::Ok,
+            (true, _) => State::Degraded,
+        };
+        components().set("rules", state, &parts.join(", "));
+    }
+
     fn publish(&self) {
+        self.report_health();
         gauge("tiercel_agent_rules_enabled", "Enabled rules.").set(self.enabled as f64);
         let states = self.file_states();
         for state in [LOADED, PREVIOUS_VERSION, REJECTED] {
@@ -82,16 +101,6 @@ impl RulesState {
         if previous.files != status.files {
             publish_files(&status.files, &previous.files);
         }
-    }
-
-    /// Returns a check that fails if no rule is enabled, or if rules are missing because of errors.
-    pub fn check(&self) -> Check {
-        let status = self.0.load();
-        let errors = status.errors.values().flatten().count();
-        let mut parts = vec![format!("{} rules enabled, {errors} errors at the last load", status.enabled)];
-        let invalid = status.file_states().into_iter().filter(|(_, state)| *state != LOADED);
-        parts.extend(invalid.map(|(name, state)| format!("{name}: {state}")));
-        Check { name: "rules", ok: status.enabled > 0 && status.active_errors.is_empty(), detail: parts.join(", ") }
     }
 
     /// Returns the body of `/rules`.

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -23,7 +22,7 @@ use crate::clock::now;
 use crate::internal_alert::InternalAlert;
 use crate::metrics::counter;
 use crate::rules::{RuleWriter, TakeRuleWriter};
-use crate::status::{HEARTBEAT, Progress};
+use crate::status::{HEARTBEAT, Stage};
 
 /// The mailbox receives only control messages.
 const MAILBOX_MAX: usize = 16;
@@ -51,7 +50,6 @@ pub struct SelfProtectionActor {
     context: OutputContext,
     detect: Recipient<InternalAlert>,
     capture: Recipient<VerifyHooks>,
-    progress: Arc<Progress>,
     pending: VecDeque<Alert>,
     dropped: Counter,
     /// Alerts dropped since the last check.
@@ -64,13 +62,12 @@ impl SelfProtectionActor {
         context: OutputContext,
         detect: Recipient<InternalAlert>,
         capture: Recipient<VerifyHooks>,
-        progress: Arc<Progress>,
     ) -> Self {
         let dropped = counter(
             "tiercel_agent_self_protection_alerts_dropped_total",
             "Self-protection alerts dropped because detection was busy.",
         );
-        Self { monitor, context, detect, capture, progress, pending: VecDeque::new(), dropped, unreported_drops: 0 }
+        Self { monitor, context, detect, capture, pending: VecDeque::new(), dropped, unreported_drops: 0 }
     }
 
     fn read_events(&mut self) {
@@ -151,9 +148,10 @@ impl Actor for SelfProtectionActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        Stage::SelfProtection.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         ctx.run_interval(HEARTBEAT, |actor, _| {
-            actor.progress.beat();
+            Stage::SelfProtection.report_progress();
             actor.monitor.beat();
             actor.read_events();
         });

@@ -6,12 +6,19 @@ use nix::sys::signal::Signal;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{
-    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_MEMORY, TAMPER_PROC_FILE,
-    TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
+    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_LIMIT, TAMPER_MEMORY,
+    TAMPER_PROC_FILE, TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
 };
 
 use super::offending_process::{OffendingProcess, zero_terminated};
 use crate::internal_alert::{self, number, text};
+
+/// The resources of setrlimit(2), by number.
+const RESOURCES: &str =
+    "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";
+
+/// The programs that stop a service or a container.
+const SERVICE_MANAGERS: [&str; 5] = ["systemd", "runc", "crun", "conmon", "containerd-shim-runc-v2"];
 
 /// What was done to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +37,8 @@ pub(super) enum TamperAction {
     Memory { writes: bool },
     /// A file descriptor was copied.
     Descriptor { number: u32 },
+    /// A resource limit was set, such as `CPU`.
+    Limit { resource: &'static str },
     /// A file in /proc/<agent> was opened.
     ProcFile { name: Text, writes: bool },
     /// bpf(2) was called for a program, map or link.
@@ -89,6 +98,7 @@ impl TamperAction {
             TAMPER_TRACE => Self::Trace,
             TAMPER_MEMORY => Self::Memory { writes },
             TAMPER_DESCRIPTOR => Self::Descriptor { number: event.object },
+            TAMPER_LIMIT => Self::Limit { resource: RESOURCES.split(' ').nth(event.detail as usize)? },
             TAMPER_PROC_FILE => Self::ProcFile { name: zero_terminated(&event.file), writes },
             TAMPER_FILE => {
                 let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object)).unwrap_or_default();
@@ -111,9 +121,11 @@ impl TamperAction {
     pub(super) fn rule(&self) -> &'static str {
         match self {
             Self::Signal { .. } => "Tiercel internal: signal sent to agent",
-            Self::Trace | Self::Memory { .. } | Self::Descriptor { .. } | Self::ProcFile { .. } => {
-                "Tiercel internal: agent process accessed"
-            }
+            Self::Trace
+            | Self::Memory { .. }
+            | Self::Descriptor { .. }
+            | Self::Limit { .. }
+            | Self::ProcFile { .. } => "Tiercel internal: agent process accessed",
             Self::Bpf { .. } => "Tiercel internal: agent BPF objects accessed",
             Self::File { .. } => "Tiercel internal: agent files modified",
         }
@@ -129,6 +141,7 @@ impl TamperAction {
             | Self::Trace
             | Self::Memory { .. }
             | Self::Descriptor { .. }
+            | Self::Limit { .. }
             | Self::ProcFile { .. }
             | Self::Bpf { command: BpfCommand::Change(_), .. }
             | Self::File { is_spool: true, .. } => Priority::Critical,
@@ -138,6 +151,7 @@ impl TamperAction {
     fn fields(&self) -> Vec<(Text, FieldValue)> {
         match self {
             Self::Signal { number, .. } => vec![text("signal", &signal_name(*number))],
+            Self::Limit { resource } => vec![text("limit", &format!("RLIMIT_{resource}"))],
             Self::ProcFile { name, .. } => vec![text("file", name)],
             Self::Bpf { object, id, .. } => vec![text("object", object), number("object_id", *id)],
             Self::File { path, .. } => vec![text("fd.name", &path.to_string_lossy())],
@@ -154,6 +168,7 @@ impl std::fmt::Display for TamperAction {
             Self::Memory { writes: true } => f.write_str("wrote to the memory of the agent"),
             Self::Memory { writes: false } => f.write_str("read the memory of the agent"),
             Self::Descriptor { number } => write!(f, "copied file descriptor {number} of the agent"),
+            Self::Limit { resource } => write!(f, "set the limit RLIMIT_{resource} of the agent"),
             Self::ProcFile { name, .. } if name.is_empty() => {
                 f.write_str("opened a file for debuggers in /proc/<agent>")
             }
@@ -180,6 +195,13 @@ fn signal_name(number: i32) -> String {
 }
 
 impl Incident {
+    /// Returns whether the service manager stops the agent. The cluster reports it if the agent does not come back.
+    pub(super) fn is_orderly_stop(&self) -> bool {
+        let program = self.process.program.rsplit('/').next().unwrap_or_default();
+        matches!(self.action, TamperAction::Signal { number: libc::SIGTERM, from_manager: true, .. })
+            && SERVICE_MANAGERS.contains(&program)
+    }
+
     /// Returns the access and its process as a sentence without a period.
     pub(super) fn sentence(&self) -> String {
         if matches!(self.action, TamperAction::Signal { from_kernel: true, .. }) {

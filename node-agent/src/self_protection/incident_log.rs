@@ -74,7 +74,6 @@ impl IncidentLog {
 mod tests {
     use expect_test::{Expect, expect};
     use jiff::tz::TimeZone;
-    use tiercel_detection::TimeFormat;
 
     use super::super::incident::BpfCommand;
     use super::super::offending_process::OffendingProcess;
@@ -83,8 +82,7 @@ mod tests {
     /// Each step: second, process ID, action.
     #[track_caller]
     fn check(steps: impl IntoIterator<Item = (u64, u32, TamperAction)>, expected: Expect) {
-        let context =
-            OutputContext { hostname: "web-1".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+        let context = OutputContext::new("web-1".into(), TimeZone::UTC);
         let mut log = IncidentLog::default();
         let mut lines = Vec::new();
         for (second, pid, action) in steps {

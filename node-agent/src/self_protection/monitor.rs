@@ -140,7 +140,7 @@ impl Monitor {
         let mut alerts: Vec<Alert> = self.startup_alert.take().into_iter().collect();
         for _ in 0..EVENTS_MAX {
             let Some(event) = self.programs.next() else { break };
-            if let Some(incident) = self.incident(&event, boot_offset_ns) {
+            if let Some(incident) = self.incident(&event, boot_offset_ns).filter(|it| !it.is_orderly_stop()) {
                 alerts.extend(self.log.add(incident, context));
             }
         }

@@ -1,12 +1,12 @@
-//! The status server: `/healthz`, `/readyz`, `/rules`, `/versions` and `/metrics`.
+//! The health of the agent, and the status server: `/healthz`, `/readyz`, `/rules`, `/versions` and `/metrics`.
 
-mod check;
+mod health;
 mod process;
-mod progress;
 mod server;
+mod snapshots;
 mod versions;
 
-pub use check::{Check, Probe, Readiness};
+pub use health::{HEARTBEAT, PROGRESS_TIMEOUT, Stage, components, report_problem};
 pub use process::publish_identity;
-pub use progress::{HEARTBEAT, PROGRESS_TIMEOUT, Progress};
 pub use server::{Server, Status, serve};
+pub use snapshots::start_snapshots;

@@ -4,20 +4,23 @@ use std::cell::OnceCell;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
 use actix_web::{App, HttpRequest, HttpResponse, web};
+use anyhow::Context as _;
 use metrics_exporter_prometheus::PrometheusHandle;
+use rustls::ServerConfig;
+use serde_json::json;
+use tiercel_health::{Component, State};
 use tiercel_http_server::Settings;
 use tracing::{error, info};
 
-use super::check::{self, Readiness};
-use super::{process, versions};
-
-/// One thread is enough for probes and scrapes.
-const WORKERS: usize = 1;
+use super::{components, process, versions};
+use crate::config::WebserverOptions;
 
 /// Far more than probes and scrapers need; protects the agent from clients that leave connections open.
 const CONNECTIONS_MAX: usize = 64;
@@ -30,8 +33,10 @@ const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The data that the server reports.
 pub struct Status {
-    /// The checks behind `/readyz`.
-    pub readiness: Readiness,
+    /// Brings the states of the components up to date.
+    pub probe: Arc<dyn Fn() + Send + Sync>,
+    /// Whether a stage has been stalled for so long that only a restart can help.
+    pub is_stuck: Arc<AtomicBool>,
     pub metrics: PrometheusHandle,
     /// The source of events.
     pub engine_name: &'static str,
@@ -61,7 +66,13 @@ impl Server {
 }
 
 /// Starts the server as soon as the address can be used. Detection does not depend on it.
-pub fn serve(listen: SocketAddr, status: Status) -> Server {
+///
+/// # Errors
+/// If the certificate cannot be loaded.
+pub fn serve(listen: SocketAddr, options: &WebserverOptions, status: Status) -> anyhow::Result<Server> {
+    let tls = options.certificate.as_ref().map(|file| tiercel_tls::https_config(file, file, None));
+    let (tls, options) =
+        (tls.transpose().context("failed to load the certificate of the web server")?, options.clone());
     let metrics = status.metrics.clone();
     actix_rt::spawn(async move {
         let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
@@ -79,11 +90,11 @@ pub fn serve(listen: SocketAddr, status: Status) -> Server {
             Ok(listener) => listener,
             Err(error) => bind_later(listen, &error).await,
         };
-        if let Err(error) = run(listener, status, &handle).await {
+        if let Err(error) = run(listener, options, tls, status, &handle).await {
             error!(%error, "status server failed");
         }
     });
-    server
+    Ok(server)
 }
 
 async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
@@ -101,42 +112,47 @@ async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
     }
 }
 
-async fn run(listener: TcpListener, status: Status, handle: &OnceCell<ServerHandle>) -> io::Result<()> {
+async fn run(
+    listener: TcpListener,
+    options: WebserverOptions,
+    tls: Option<ServerConfig>,
+    status: Status,
+    handle: &OnceCell<ServerHandle>,
+) -> io::Result<()> {
     let address = listener.local_addr()?;
     let status = web::Data::new(status);
+    let WebserverOptions { health_path, serves_metrics, workers, .. } = options;
     let app = move || {
-        App::new()
+        let app = App::new()
             .app_data(status.clone())
-            .route("/healthz", web::get().to(healthz))
+            .route(&health_path, web::get().to(healthz))
             .route("/readyz", web::get().to(readyz))
             .route("/rules", web::get().to(rules))
-            .route("/versions", web::get().to(versions))
-            .route("/metrics", web::get().to(render_metrics))
+            .route("/versions", web::get().to(versions));
+        if serves_metrics { app.route("/metrics", web::get().to(render_metrics)) } else { app }
     };
-    let settings = Settings {
-        key: "webserver.listen",
-        workers: WORKERS,
-        connections_max: CONNECTIONS_MAX,
-        cancels_requests: false,
-    };
-    let server = tiercel_http_server::serve(listener, settings, None, app)?;
+    let settings =
+        Settings { key: "webserver.listen", workers, connections_max: CONNECTIONS_MAX, cancels_requests: false };
+    let server = tiercel_http_server::serve(listener, settings, tls, app)?;
     handle.get_or_init(|| server.handle());
     info!(%address, "status server started");
     server.await
 }
 
-async fn healthz() -> HttpResponse {
+async fn healthz(status: web::Data<Status>) -> HttpResponse {
+    if status.is_stuck.load(Ordering::Relaxed) {
+        return HttpResponse::ServiceUnavailable().json(json!({"status": "stalled"}));
+    }
     HttpResponse::Ok().content_type(ContentType::json()).body(r#"{"status": "ok"}"#)
 }
 
 async fn readyz(status: web::Data<Status>) -> HttpResponse {
-    let checks = status.readiness.run();
-    let body = check::to_json(&checks);
-    if checks.iter().all(|check| check.ok) {
-        HttpResponse::Ok().json(body)
-    } else {
-        HttpResponse::ServiceUnavailable().json(body)
-    }
+    (status.probe)();
+    let all = components().all();
+    let is_ready = all.iter().all(|component| component.state != State::Failed);
+    let check = |Component { name, state, reason, since_ms }| json!({"name": name, "ok": state != State::Failed, "state": state, "detail": reason, "since_ms": since_ms});
+    let body = json!({"ready": is_ready, "checks": Vec::from_iter(all.into_iter().map(check))});
+    if is_ready { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() }.json(body)
 }
 
 /// The port is often open for all pods, which must not learn what is not detected.

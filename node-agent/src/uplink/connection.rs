@@ -1,7 +1,8 @@
 //! The connection: opens a stream to one aggregator and transfers requests and responses until it ends.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tiercel_health::{Component, State};
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_client::IngestClient;
@@ -12,6 +13,7 @@ use tonic::Streaming;
 
 use super::state_machine::WINDOW_BATCHES_MAX;
 use super::worker::WorkerCommand;
+use crate::status::components;
 
 /// Commands in the queue: the windows of all lanes, the greeting and heartbeats. The worker never sends more at a time, so
 /// the queue is never full.
@@ -22,6 +24,12 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an aggregator may take to close the stream during a clean shutdown.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often the states of the components are compared with those in the last heartbeat.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After this time, the last heartbeat is repeated: the worker, which sends one every 10 s, is waiting for its disk.
+const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Commands of the worker.
 #[derive(Debug)]
@@ -107,10 +115,21 @@ impl Connection {
         requests: mpsc::Sender<v1::ForwardRequest>,
         mut responses: Streaming<v1::ForwardResponse>,
     ) -> String {
+        let mut last = None;
+        let mut checks = tokio::time::interval(HEALTH_INTERVAL);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                _ = checks.tick() => if let Some(request) = last.as_mut().and_then(repeated) {
+                    // If the queue is full, a later one gets through.
+                    requests.try_send(request).unwrap_or_default();
+                },
                 command = self.inbox.recv() => match command {
-                    Some(ConnectionCommand::Request { attempt: of, request }) if of == attempt => {
+                    Some(ConnectionCommand::Request { attempt: of, mut request }) if of == attempt => {
+                        if let Some(v1::forward_request::Kind::Heartbeat(heartbeat)) = &mut request.kind {
+                            heartbeat.components = problems();
+                            last = Some((Instant::now(), heartbeat.clone()));
+                        }
                         if requests.send(*request).await.is_err() {
                             return "connection was closed".to_owned();
                         }
@@ -147,6 +166,27 @@ impl Connection {
             tracing::debug!("dropped a connection event because the uplink has stopped");
         }
     }
+}
+
+/// Returns the components that are not ok.
+fn problems() -> Vec<v1::Component> {
+    let problems = components().all().into_iter().filter(|component| component.state != State::Ok);
+    let convert = |Component { name, state, reason, since_ms }| v1::Component {
+        name,
+        has_failed: state == State::Failed,
+        reason,
+        since_unix_millis: since_ms,
+    };
+    problems.map(convert).collect()
+}
+
+/// Returns the last heartbeat with the current states, if they have changed or it is old.
+fn repeated((sent_at, heartbeat): &mut (Instant, v1::Heartbeat)) -> Option<v1::ForwardRequest> {
+    let previous = std::mem::replace(&mut heartbeat.components, problems());
+    (previous != heartbeat.components || sent_at.elapsed() >= HEARTBEAT_AGE_MAX).then(|| {
+        *sent_at = Instant::now();
+        v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Heartbeat(heartbeat.clone())) }
+    })
 }
 
 /// Sends the goodbye and waits until the aggregator closes the stream, which it does after it has read all requests.

@@ -441,6 +441,8 @@ impl Worker {
             programs_sha256: report.programs_sha256,
             not_monitored: report.not_monitored.into_iter().map(str::to_owned).collect(),
             dropped_by_class: report.dropped_by_class.into_iter().map(class_drops).collect(),
+            // The connection adds them.
+            components: Vec::new(),
             bundle: self.bundle_status.borrow().clone(),
         }
     }

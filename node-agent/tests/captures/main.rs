@@ -90,7 +90,7 @@ fn engine(rules: &[RuleFile]) -> Engine {
     let (rules, report) = RuleSet::load(rules, &options);
     assert!(report.is_ok(), "{report}");
     let context =
-        OutputContext { hostname: "golden".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::Iso8601 };
+        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) };
     Engine::new(rules, context)
 }
 

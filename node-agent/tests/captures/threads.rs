@@ -38,7 +38,7 @@ fn rules(official: Option<&Path>) -> RuleSet {
 /// Evaluates the events in batches of these lengths; the last length repeats.
 fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize) -> Vec<Alert> {
     let context =
-        OutputContext { hostname: "golden".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::Iso8601 };
+        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) };
     let mut engines = EnginePool::new(rules.clone(), context, NonZeroUsize::new(threads).unwrap());
     let (mut alerts, mut rest) = (Vec::new(), events);
     for length in lengths.iter().chain(std::iter::repeat(lengths.last().unwrap())) {

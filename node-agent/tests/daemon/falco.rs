@@ -192,3 +192,26 @@ fn configured_rule_files_may_be_missing() {
         assert_eq!(output.status.success(), starts, "{files}: {output:?}");
     }
 }
+
+#[test]
+fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
+    if !can_capture() {
+        return;
+    }
+    let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
+    let rules = "- required_plugin_versions: [{name: cloudtrail, version: 0.8.0}]\n\
+        - {rule: Trail, desc: d, condition: ct.name = x, output: x, priority: NOTICE, source: aws_cloudtrail}\n";
+    fs::write(folder.path().join("more.yaml"), rules).unwrap();
+    let more = "plugins: [{name: cloudtrail, library_path: libcloudtrail.so}]\nload_plugins: [cloudtrail]\njsn_output: true\n\
+        static_fields: {cluster: shop}\nappend_output: [{extra_output: in %static.cluster}]\n\
+        metrics: {enabled: true, interval: 200ms, output_rule: true, output_file: metrics.jsonl}";
+    let agent = start_falco(folder, shell.process.id(), more, &[]);
+    shell.run("cat /etc/shadow >/dev/null");
+    let alert = agent.nth_alert("Shadow read", 1);
+    assert!(alert["output"].as_str().unwrap().contains(" in shop"), "{alert}");
+    assert_eq!(agent.nth_alert("Tiercel internal: plugin not supported", 1)["output_fields"]["rules"], 1);
+    agent.nth_alert("Falco internal: metrics snapshot", 2);
+    agent.wait("the file has a snapshot", || agent.read("metrics.jsonl").contains("output_fields"));
+    let log = agent.read("agent.log");
+    assert!(log.contains("plugin cloudtrail is not supported") && log.contains("jsn_output has no effect"), "{log}");
+}

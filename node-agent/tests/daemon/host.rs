@@ -156,7 +156,7 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
 }
 
 /// Starts a container with a shell that reads commands from the named pipe `commands`, open as descriptor 3.
-const START_CONTAINER: &str = r#"
+pub(crate) const START_CONTAINER: &str = r#"
     mkdir -p rootfs/bin rootfs/etc
     cp "$(command -v busybox)" rootfs/bin
     for name in sh su sed true sleep; do ln -s busybox rootfs/bin/$name; done
@@ -194,4 +194,19 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
         assert!(agent.alerts_of("Argument").iter().any(|alert| alert["output_fields"]["evt.arg.uid"] == "app"));
         shell.run("exec 3>&-; wait");
     }
+}
+
+#[test]
+fn killed_helpers_are_replaced() {
+    if !can_capture() {
+        return;
+    }
+    let mut shell = Shell::start();
+    let agent = Agent::launch(Place::Host, with_rules(), shell.process.id(), PATIENT, "");
+    let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
+    shell.run(&format!("kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"));
+    agent.nth_alert("Names", 1);
+    assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"), 0);
+    assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}"), 1);
+    assert!(!agent.get("/metrics").contains("tiercel_agent_lookup_timeouts_total{"));
 }

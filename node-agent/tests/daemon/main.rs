@@ -5,9 +5,11 @@
 
 mod falco;
 mod host;
+mod hung_mount;
 mod outputs;
 mod progress;
 mod rules;
+mod scan;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -397,6 +399,9 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
         procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into()).unwrap().stat().unwrap();
     let limit = (stat.utime + stat.stime) / procfs::ticks_per_second() + 8;
     shell.run(&format!("prlimit --pid {} --cpu={limit}", agent.pid()));
+    let alert = agent.nth_alert("Tiercel internal: agent process accessed", 1);
+    let fields = &alert["output_fields"];
+    assert_eq!((&fields["limit"], &fields["proc.name"]), (&"RLIMIT_CPU".into(), &"prlimit".into()), "{alert}");
     agent.wait("the limit is recorded", || agent.read("running").contains(&format!("\"cpu_seconds_max\":{limit}")));
     shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
     agent.wait("the kernel kills the agent", || agent.get("/metrics").is_empty());

@@ -27,8 +27,10 @@ fn evaluate(events: &[KernelEvent], snapshot: &Snapshot, (threads, batch): (usiz
     let files = [RuleFile { name: "storm.yaml".to_owned(), text: RULE.to_owned() }];
     let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
     assert!(report.is_ok(), "{report}");
-    let context =
-        OutputContext { hostname: "node".into(), time_zone: jiff::tz::TimeZone::UTC, time_format: TimeFormat::Iso8601 };
+    let context = OutputContext {
+        time_format: TimeFormat::Iso8601,
+        ..OutputContext::new("node".into(), jiff::tz::TimeZone::UTC)
+    };
     let enricher = Enricher::new(snapshot, Box::new(HostRecording::default()), Options::default());
     let mut detector = Detector::with_threads(enricher, rules, context, NonZeroUsize::new(threads).unwrap());
     events.chunks(batch).flat_map(|batch| detector.handle(batch)).collect()

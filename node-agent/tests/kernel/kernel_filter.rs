@@ -297,7 +297,7 @@ fn summary(alert: &Alert) -> String {
 
 fn context() -> OutputContext {
     let time_zone = jiff::tz::TimeZone::UTC;
-    OutputContext { hostname: "node".into(), time_zone, time_format: TimeFormat::Iso8601 }
+    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), time_zone) }
 }
 
 fn load(files: &[RuleFile]) -> RuleSet {

@@ -42,7 +42,7 @@ pub(crate) fn detector(rules: &str) -> Detector {
     Detector::new(
         enricher,
         rules,
-        OutputContext { hostname: "node".into(), time_zone, time_format: TimeFormat::Iso8601 },
+        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), time_zone) },
     )
 }
 

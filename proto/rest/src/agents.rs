@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::Secret;
+use crate::status::Component;
 
 /// Agents, those that need attention first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -48,6 +49,8 @@ pub struct Agent {
     pub missing_hooks: Vec<String>,
     /// What is not monitored without them, such as `completed io_uring requests`.
     pub not_monitored: Vec<String>,
+    /// Its components that are not ok. If one has failed, the agent misses events or cannot keep alerts.
+    pub components: Vec<Component>,
     /// Values that differ from those of most agents: `rules`, `programs`.
     pub differences: Vec<String>,
     /// Captured events.

@@ -47,11 +47,11 @@ pub struct Status {
     pub components: Vec<Component>,
 }
 
-/// The state of a part of an aggregator, or of a receiver.
+/// The state of a part of an aggregator or an agent, or of a receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Component {
-    /// `batcher`, `dispatcher`, `config`, `history`, `backups` or `receiver/NAME`.
+    /// `batcher`, `dispatcher`, `config`, `history`, `backups` or `receiver/NAME`; for agents, such as `detect` or `rules`.
     pub name: String,
     /// ID of its node. Receivers belong to the whole cluster.
     pub node: Option<u64>,

@@ -21,7 +21,7 @@ pub(crate) struct Engine {
     /// Command with its options.
     command: Vec<String>,
     pub(crate) socket: PathBuf,
-    daemon: Daemon,
+    pub(crate) daemon: Daemon,
 }
 
 impl Engine {
@@ -56,7 +56,7 @@ impl Engine {
     }
 
     /// Runs a subcommand and returns its output or error.
-    fn run(&self, arguments: &[&str]) -> Result<String, String> {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Result<String, String> {
         let (program, options) = self.command.split_first().unwrap();
         let output = run_bounded(Command::new(program).args(options).args(arguments), RUN_LIMIT);
         let output = output.map_err(|error| format!("{error:#}"))?;

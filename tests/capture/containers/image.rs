@@ -25,7 +25,7 @@ pub(crate) fn root(scratch: &Scratch) -> PathBuf {
     fs::write(directory.join("etc/os-release"), "ID=tiercel\n").unwrap();
     fs::copy("/usr/bin/busybox", directory.join("bin/busybox")).unwrap();
     fs::copy("/usr/bin/busybox", directory.join("bin/busybox-first")).unwrap();
-    for name in ["sh", "true"] {
+    for name in ["seq", "sh", "sleep", "true"] {
         symlink("busybox", directory.join("bin").join(name)).unwrap();
     }
     directory

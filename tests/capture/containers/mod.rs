@@ -5,6 +5,7 @@
 mod containerd;
 mod cri;
 mod engine;
+mod faults;
 mod image;
 mod runtimes;
 

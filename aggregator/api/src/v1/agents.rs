@@ -11,6 +11,7 @@ use tiercel_state::{Agent, AgentState, State, UserAction, rfc3339};
 
 use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
+use crate::resources::components;
 use crate::{Api, ApiError};
 
 /// Query of the list.
@@ -65,7 +66,8 @@ pub(crate) async fn list(
             })
             .map(|(name, agent)| {
                 let differences = majority.differences(name, agent);
-                let is_fine = differences.is_empty() && agent.report.missing.is_empty();
+                let is_fine =
+                    differences.is_empty() && agent.report.missing.is_empty() && agent.report.components.is_empty();
                 ((agent.state, is_fine, &**name), differences, agent)
             })
             .collect();
@@ -131,6 +133,7 @@ fn describe(cluster: &State, name: &str, agent: &Agent, differences: &[&'static 
         programs_sha256: report.programs_sha256.to_string(),
         missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
         not_monitored: report.not_monitored.iter().map(ToString::to_string).collect(),
+        components: report.components.iter().map(|component| components::describe(None, component)).collect(),
         differences: differences.iter().map(ToString::to_string).collect(),
         events: report.events,
         dropped: report.dropped,

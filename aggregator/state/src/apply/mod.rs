@@ -94,7 +94,7 @@ pub struct State {
     pub(super) dead_letters: DeadLetters,
     delivery_log: DeliveryLog,
     pub(super) last_errors: BTreeMap<Text, LastError>,
-    pub(super) agents: Agents,
+    pub(crate) agents: Agents,
     pub(super) archives: Archives,
     pub(super) notes: Notes,
     pub(super) views: Views,

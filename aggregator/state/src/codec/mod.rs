@@ -5,7 +5,7 @@
 //! finalize-upgrade` raises it to [`FORMAT`]. So members of both releases work together, and one that was upgraded can be
 //! downgraded until then.
 //!
-//! Format 3 changes accounts and when findings reopen, and adds the messages about groups.
+//! Format 3 changes accounts and when findings reopen, and adds the messages about groups and the health of agents.
 //!
 //! To change a stored type or the effect of a command, for example from format 3 to 4
 //! (`tests/upgrade/next-format.patch` is a complete example):
@@ -24,11 +24,12 @@ use std::fmt;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tiercel_health::Component;
 
 use super::apply::group_messages::GroupMessages;
 pub use super::format::FORMAT;
-use super::format::{ACCOUNTS_FORMAT, GROUP_MESSAGES_FORMAT};
-use super::{AccountChange, Author, Batch, Command, HeartbeatReport, State, UserAction};
+use super::format::{ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT};
+use super::{AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, State, UserAction};
 
 /// The oldest format that is read.
 const FIRST_FORMAT: u32 = 2;
@@ -48,25 +49,35 @@ pub trait Stored: Serialize + DeserializeOwned {
     }
 }
 
-/// Format 3 is the state of format 2, followed by `group_messages`.
+/// The components of each report of an agent in a value. Since format 3, they follow the value.
+type AgentHealth = Vec<Vec<Component>>;
+
+fn set_health<'a>(reports: impl Iterator<Item = &'a mut AgentReport>, health: AgentHealth) {
+    reports.zip(health).for_each(|(report, components)| report.components = components);
+}
+
+/// Format 3 is the state of format 2, followed by the other fields.
 #[derive(Deserialize)]
 struct StateV3 {
     state: State,
     group_messages: GroupMessages,
+    agent_health: AgentHealth,
 }
 
 impl From<StateV3> for State {
-    fn from(StateV3 { mut state, group_messages }: StateV3) -> Self {
+    fn from(StateV3 { mut state, group_messages, agent_health }: StateV3) -> Self {
         state.group_messages = group_messages;
+        set_health(state.agents.reports_mut(), agent_health);
         state
     }
 }
 
 impl Stored for State {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        let health = Vec::from_iter(self.agents.iter().map(|(_, agent)| &agent.report.components));
         Ok(match format {
             ..GROUP_MESSAGES_FORMAT => postcard::to_stdvec(self)?,
-            _ => postcard::to_stdvec(&(self, &self.group_messages))?,
+            _ => postcard::to_stdvec(&(self, &self.group_messages, health))?,
         })
     }
 
@@ -79,15 +90,58 @@ impl Stored for State {
 }
 
 impl Stored for Vec<Batch> {}
-impl Stored for Vec<HeartbeatReport> {}
+
+impl Stored for Vec<HeartbeatReport> {
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        with_health(self, self.iter().map(|heartbeat| &heartbeat.report), format)
+    }
+
+    fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
+        let (mut heartbeats, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        set_health(heartbeats.iter_mut().map(|heartbeat| &mut heartbeat.report), read_health(rest, format)?);
+        Ok(heartbeats)
+    }
+}
 
 impl Stored for Command {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
         if let Self::UserAction { action, .. } = self {
             check_action(action, format)?;
         }
-        Ok(postcard::to_stdvec(self)?)
+        let Self::UpdateAgents(agents) = self else { return Ok(postcard::to_stdvec(self)?) };
+        let reports = agents.updates.iter().filter_map(|update| match &update.change {
+            AgentChange::Heartbeat(report) => Some(report),
+            AgentChange::Stopped | AgentChange::Missed { .. } => None,
+        });
+        with_health(self, reports, format)
     }
+
+    fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
+        let (mut command, rest) = postcard::take_from_bytes(bytes)?;
+        if let Self::UpdateAgents(agents) = &mut command {
+            let reports = agents.updates.iter_mut().filter_map(|update| match &mut update.change {
+                AgentChange::Heartbeat(report) => Some(report),
+                AgentChange::Stopped | AgentChange::Missed { .. } => None,
+            });
+            set_health(reports, read_health(rest, format)?);
+        }
+        Ok(command)
+    }
+}
+
+fn with_health<'a>(
+    value: &impl Serialize,
+    reports: impl Iterator<Item = &'a AgentReport>,
+    format: u32,
+) -> Result<Vec<u8>, CodecError> {
+    Ok(match format {
+        ..AGENT_HEALTH_FORMAT => postcard::to_stdvec(value)?,
+        _ => postcard::to_stdvec(&(value, Vec::from_iter(reports.map(|report| &report.components))))?,
+    })
+}
+
+fn read_health(bytes: &[u8], format: u32) -> Result<AgentHealth, CodecError> {
+    Ok(if format < AGENT_HEALTH_FORMAT { AgentHealth::new() } else { postcard::from_bytes(bytes)? })
 }
 
 impl Stored for (Author, UserAction) {

@@ -95,7 +95,14 @@ fn commands() -> Vec<Command> {
     let token = AgentToken { hash: [1; 32], expires_at: UnixMillis(u64::MAX), uses: 2 };
     let token = UserAction::ChangeAgentToken(AgentTokenChange::Create { id: "1a2b3c4d".into(), token });
     let token = Command::UserAction { at, author: ada(), action: token };
-    let others = [archived, configured, token].into_iter();
+    let mut unhealthy = command(UnixMillis(12_000), "heartbeat", &["web-3"]);
+    if let Command::UpdateAgents(agents) = &mut unhealthy
+        && let AgentChange::Heartbeat(report) = &mut agents.updates[0].change
+    {
+        let state = tiercel_health::State::Failed;
+        report.components.push(Component { name: "detect".into(), state, reason: "stalled".into(), since_ms: 9 });
+    }
+    let others = [archived, configured, token, unhealthy].into_iter();
     scripted.chain(others).chain(changes).chain(accounts).chain(actions).chain(variants()).collect()
 }
 
@@ -231,6 +238,7 @@ fn types() -> String {
         BundleChange,
         UserAction
     );
+    trace!(tiercel_health::State);
     trace!(
         AgentState,
         AgentChange, Subject, PendingContent, DeliveryState, Command, GroupProgress, StateV3, HeartbeatReport

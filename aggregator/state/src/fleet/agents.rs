@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
+use tiercel_health::Component;
 
 use crate::{Policy, StoredAlert, UnixMillis};
 
@@ -40,6 +41,9 @@ pub struct AgentReport {
     pub dropped_by_class: BTreeMap<Text, u64>,
     /// Alerts raised.
     pub alerts: u64,
+    /// Its components that are not ok. New in format 3, so only the codec stores them.
+    #[serde(skip)]
+    pub components: Vec<Component>,
 }
 
 /// A heartbeat that a member of the cluster received.
@@ -168,6 +172,10 @@ impl Agents {
     /// Iterates over all agents by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Text, &Agent)> {
         self.by_name.iter()
+    }
+
+    pub(crate) fn reports_mut(&mut self) -> impl Iterator<Item = &mut AgentReport> {
+        self.by_name.values_mut().map(|agent| &mut agent.report)
     }
 
     /// Whether the limit for listed agents is reached.

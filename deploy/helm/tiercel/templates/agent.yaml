@@ -39,6 +39,9 @@ metadata:
 rules:
   {{- if $readsPods }}
   - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [namespaces, replicationcontrollers], verbs: [get]}
+  - {apiGroups: [apps], resources: [deployments, replicasets], verbs: [get]}
+  - {apiGroups: [batch], resources: [jobs], verbs: [get]}
   {{- end }}
   {{- if $readsNode }}
   - {apiGroups: [""], resources: [nodes], verbs: [get]}

@@ -34,6 +34,11 @@ const RESPONSE_NAME: &[&str] = &["responseObject", "metadata", "name"];
 /// Returns the value of a field; `None` if the JSON object is not an audit event.
 pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     event.get("auditID")?;
+    if let Some((list, attribute)) = field.field().name.strip_prefix("ka.req.pod.").and_then(|it| it.split_once('.'))
+        && list != "volumes"
+    {
+        return of_containers(event, items(event, &["requestObject", "spec", list], &field.argument)?, attribute);
+    }
     match source_of(field.id) {
         One(path) => at(event, path).map(|found| Value::Text(text(found))),
         Items(path) => list(at(event, path)?.as_array()?.iter().map(text)),
@@ -43,6 +48,26 @@ pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> 
         }
         Computed => computed(event, field),
     }
+}
+
+/// Returns an attribute of containers, init containers or ephemeral containers, by the end of the name of its field.
+fn of_containers<'a>(event: &'a Json, containers: std::slice::Iter<'a, Json>, attribute: &str) -> Option<Value<'a>> {
+    let path: &[&str] = match attribute {
+        "image" => return list(images(containers)?.into_iter()),
+        "image.repository" => return list(images(containers)?.into_iter().map(repository)),
+        "host_port" => return list(host_ports(containers)),
+        "eff_run_as_user" => return effective(event, containers, "runAsUser"),
+        "eff_run_as_group" => return effective(event, containers, "runAsGroup"),
+        "privileged" => &["securityContext", "privileged"],
+        "allow_privilege_escalation" => &["securityContext", "allowPrivilegeEscalation"],
+        "read_only_fs" => &["securityContext", "readOnlyRootFilesystem"],
+        "run_as_user" => &["securityContext", "runAsUser"],
+        "run_as_group" => &["securityContext", "runAsGroup"],
+        "proc_mount" => &["securityContext", "procMount"],
+        "add_capabilities" => &["securityContext", "capabilities", "add"],
+        _ => &[attribute],
+    };
+    list(containers.filter_map(|container| at(container, path)).flat_map(flat).map(text))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are calculated")]
@@ -81,18 +106,6 @@ fn source_of(id: FieldId) -> FieldSource {
         FieldId::KaReqPodSupplementalGroups => {
             Items(&["requestObject", "spec", "securityContext", "supplementalGroups"])
         }
-        FieldId::KaReqPodContainersName => Each(CONTAINERS, &["name"]),
-        FieldId::KaReqPodContainersCommand => Each(CONTAINERS, &["command"]),
-        FieldId::KaReqPodContainersArgs => Each(CONTAINERS, &["args"]),
-        FieldId::KaReqPodContainersPrivileged => Each(CONTAINERS, &["securityContext", "privileged"]),
-        FieldId::KaReqPodContainersAllowPrivilegeEscalation => {
-            Each(CONTAINERS, &["securityContext", "allowPrivilegeEscalation"])
-        }
-        FieldId::KaReqPodContainersReadOnlyFs => Each(CONTAINERS, &["securityContext", "readOnlyRootFilesystem"]),
-        FieldId::KaReqPodContainersRunAsUser => Each(CONTAINERS, &["securityContext", "runAsUser"]),
-        FieldId::KaReqPodContainersRunAsGroup => Each(CONTAINERS, &["securityContext", "runAsGroup"]),
-        FieldId::KaReqPodContainersProcMount => Each(CONTAINERS, &["securityContext", "procMount"]),
-        FieldId::KaReqPodContainersAddCapabilities => Each(CONTAINERS, &["securityContext", "capabilities", "add"]),
         FieldId::KaReqPodVolumesHostpath => Each(VOLUMES, &["hostPath", "path"]),
         FieldId::KaReqPodVolumesFlexvolumeDriver => Each(VOLUMES, &["flexVolume", "driver"]),
         FieldId::KaReqRoleRules => Items(RULES),
@@ -122,16 +135,9 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::KaReqBindingSubjectsServiceaccountNsNames => {
             list(subjects(event, "ServiceAccount")?.filter_map(name_in_namespace))
         }
-        FieldId::KaReqPodContainersImage => list(images(event, argument)?.into_iter()),
-        FieldId::KaReqPodContainersImageRepository => list(images(event, argument)?.into_iter().map(repository)),
-        FieldId::KaReqContainerImage => images(event, &Argument::Index(0))?.pop().map(Value::Text),
-        FieldId::KaReqContainerImageRepository => {
-            images(event, &Argument::Index(0))?.pop().map(|image| Value::Text(repository(image)))
-        }
+        FieldId::KaReqContainerImage => first_image(event).map(Value::Text),
+        FieldId::KaReqContainerImageRepository => first_image(event).map(|image| Value::Text(repository(image))),
         FieldId::KaReqContainerPrivileged => any_privileged(event).map(truth),
-        FieldId::KaReqPodContainersHostPort => list(host_ports(event, argument)?),
-        FieldId::KaReqPodContainersEffRunAsUser => effective(event, argument, "runAsUser"),
-        FieldId::KaReqPodContainersEffRunAsGroup => effective(event, argument, "runAsGroup"),
         FieldId::KaReqPodVolumesVolumeType => {
             let keys = items(event, VOLUMES, argument)?.filter_map(Json::as_object).flat_map(|volume| volume.keys());
             list(keys.filter(|key| *key != "name").map(|key| Cow::Borrowed(key.as_str())))
@@ -224,8 +230,12 @@ fn name_in_namespace(object: &Json) -> Option<Cow<'_, str>> {
 }
 
 /// Returns the images of the containers. As in Falco, a container without an image hides the others.
-fn images<'a>(event: &'a Json, argument: &Argument) -> Option<Vec<Cow<'a, str>>> {
-    items(event, CONTAINERS, argument)?.map(|container| container.get("image").map(text)).collect()
+fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
+    containers.map(|container| container.get("image").map(text)).collect()
+}
+
+fn first_image(event: &Json) -> Option<Cow<'_, str>> {
+    images(items(event, CONTAINERS, &Argument::Index(0))?)?.pop()
 }
 
 /// Returns the image without tag and digest. A colon before a slash separates the port of the registry.
@@ -245,16 +255,16 @@ fn any_privileged(event: &Json) -> Option<bool> {
 }
 
 /// With the network of the host, a container port is also the host port.
-fn host_ports<'a>(event: &'a Json, argument: &Argument) -> Option<impl Iterator<Item = Cow<'a, str>>> {
-    let ports = items(event, CONTAINERS, argument)?.filter_map(|container| container.get("ports")).flat_map(flat);
-    Some(ports.filter_map(|port| port.get("hostPort").or_else(|| port.get("containerPort")).map(text)))
+fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Cow<'_, str>> {
+    let ports = containers.filter_map(|container| container.get("ports")).flat_map(flat);
+    ports.filter_map(|port| port.get("hostPort").or_else(|| port.get("containerPort")).map(text))
 }
 
 /// Returns the effective IDs of the containers: set for the container, for the pod, or 0.
-fn effective<'a>(event: &'a Json, argument: &Argument, id: &str) -> Option<Value<'a>> {
+fn effective<'a>(event: &'a Json, containers: std::slice::Iter<'a, Json>, id: &str) -> Option<Value<'a>> {
     let of = |object: &'a Json| at(object, &["securityContext", id]).map(text);
     let of_pod = at(event, SPEC).and_then(of).unwrap_or(Cow::Borrowed("0"));
-    list(items(event, CONTAINERS, argument)?.map(|container| of(container).unwrap_or_else(|| of_pod.clone())))
+    list(containers.map(|container| of(container).unwrap_or_else(|| of_pod.clone())))
 }
 
 fn has_host_path(event: &Json, wanted: &str) -> Option<bool> {

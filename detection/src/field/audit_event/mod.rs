@@ -57,6 +57,9 @@ impl<'a> AuditEventView<'a> {
 impl Fields for AuditEventView<'_> {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
         match field.field().class {
+            Class::Event if field.id == FieldId::Static => {
+                self.context.static_field(field.argument.key()?).map(Value::text)
+            }
             Class::Event => self.generic(field.id),
             Class::KubernetesAudit => audit::value(&self.event.value, field),
             Class::Json => json::value(self.event, self.context, field),

@@ -145,7 +145,7 @@ fn mount_text(mount: &Mount) -> String {
     format!("{source}:{destination}:{mode}:{writable}:{propagation}")
 }
 
-fn label<'a>(labels: &'a [(Text, Text)], argument: &Argument) -> Option<Value<'a>> {
+pub(super) fn label<'a>(labels: &'a [(Text, Text)], argument: &Argument) -> Option<Value<'a>> {
     let Argument::Key(key) = argument else { return None };
     labels.iter().find(|(name, _)| name == key).map(|(_, value)| Value::text(value))
 }
@@ -156,7 +156,7 @@ fn labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
 }
 
 /// Returns the labels of the pod, or those of the container if the pod labels are unknown.
-fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
+pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
     container.pod_name.as_ref()?;
     container.pod_labels.as_deref().or(container.labels.as_deref())
 }

@@ -44,6 +44,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         // The host name of a captured node is unknown.
         FieldId::EvtHostname if event.details.is_some() => Value::text(""),
+        FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
+        FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
         // As in Falco: `<` for system calls, which are recorded at their end, and `>` for other events.
         FieldId::EvtDir => Value::text(if schema.syscall { "<" } else { ">" }),

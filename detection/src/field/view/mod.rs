@@ -5,6 +5,7 @@ mod container;
 mod descriptor;
 mod errno;
 mod generic;
+mod kubernetes;
 mod on_demand;
 mod paths;
 mod poll;
@@ -168,7 +169,8 @@ impl Fields for EventView<'_> {
             Class::Path => paths::value(*self, field.id),
             Class::Container => container::value(*self, field),
             Class::Poll => poll::value(*self, field.id),
-            Class::Kubernetes | Class::KubernetesAudit | Class::Json | Class::Internal => None,
+            Class::Kubernetes => kubernetes::value(self.event.process.container.as_ref()?, field),
+            Class::KubernetesAudit | Class::Json | Class::Internal => None,
         }
     }
 

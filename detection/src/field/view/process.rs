@@ -40,6 +40,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcCmdlenargs => Value::Unsigned(process.arguments.iter().map(|it| it.len() as u64).sum()),
         FieldId::ProcExeline => Value::owned(exe_line(process)),
         FieldId::ProcEnv => environment(process, &field.argument)?,
+        FieldId::ProcScript => Value::text(process.script.as_deref()?),
+        FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
         FieldId::ProcLoginshellid => Value::Signed(view.family().filter(|it| it.name.ends_with("sh")).last()?.pid),
         FieldId::ProcTty => Value::Unsigned(process.tty.into()),

@@ -122,7 +122,7 @@ impl MergedItems {
             tags: optional(item, "tags").map(texts_of).transpose()?.unwrap_or_default(),
             enabled: truth("enabled", true)?,
             warn_event_types: truth("warn_evttypes", true)?,
-            skip_if_unknown_filter: truth("skip-if-unknown-filter", false)?,
+            skip_if_unknown_filter: truth("skip-if-unknown-filter", false)? || self.file_lacks_plugins,
             exceptions,
             capture: truth("capture", false)?,
             capture_duration_ms: optional(item, "capture_duration").map(number_of).transpose()?.unwrap_or_default(),

@@ -34,6 +34,10 @@ pub(crate) struct MergedItems {
     pub(crate) engine_version: Option<String>,
     /// The entries of every `required_plugin_versions`.
     pub(crate) plugin_versions: Vec<serde_json::Value>,
+    /// See [`LoadOptions::lacks_plugins`](crate::LoadOptions::lacks_plugins).
+    lacks_plugins: bool,
+    /// Whether that is so, or the current file requires a plugin that is not built in.
+    pub(crate) file_lacks_plugins: bool,
     next: usize,
 }
 
@@ -54,7 +58,12 @@ pub(crate) struct Subject<'a> {
 }
 
 impl MergedItems {
+    pub(crate) fn new(lacks_plugins: bool) -> Self {
+        Self { lacks_plugins, ..Self::default() }
+    }
+
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
+        self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
         self.reports.push(FileReport { name: name.to_owned(), ..FileReport::default() });
         let documents = match yaml::parse(text) {
@@ -161,6 +170,7 @@ impl MergedItems {
             (subject("item", String::new()), Err(error))
         };
         if let Err(error) = result {
+            self.file_lacks_plugins |= error.code == Code::UnknownPlugin;
             self.report_error(&subject, error);
         }
     }

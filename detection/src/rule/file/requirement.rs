@@ -6,7 +6,8 @@ use crate::rule::report::Code;
 use crate::rule::yaml::Node;
 
 /// Falco plugins whose functions are built in, with the versions whose fields are supported.
-const PLUGINS: [(&str, &str); 3] = [("container", "0.7.0"), ("json", "0.7.3"), ("k8saudit", "0.16.0")];
+const PLUGINS: [(&str, &str); 4] =
+    [("container", "0.7.1"), ("json", "0.7.4"), ("k8saudit", "0.18.0"), ("k8smeta", "0.4.1")];
 
 /// Major, minor and patch number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +52,7 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
 }
 
 /// Checks `required_plugin_versions`. For each entry, the plugin or one of its alternatives must be supported.
+/// It is only a warning if none of them is built in.
 pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
     for entry in sequence_of(node)? {
         let mut wanted = vec![plugin(entry)?];
@@ -65,7 +67,11 @@ pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
         if !wanted.iter().any(|(name, version)| is_present(name, version)) {
             let list: Vec<String> = wanted.iter().map(|(name, version)| format!("{name} (>= {version})")).collect();
             let message = format!("Plugin requirement not satisfied, must load one of: {}", list.join(", "));
-            return Err(ItemError::new(Code::Validate, entry, message));
+            if wanted.iter().any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name)) {
+                return Err(ItemError::new(Code::Validate, entry, message));
+            }
+            let hint = Some("this plugin is not supported: its rules are omitted, all others are loaded".to_owned());
+            return Err(ItemError { hint, ..ItemError::new(Code::UnknownPlugin, entry, message) });
         }
     }
     Ok(())

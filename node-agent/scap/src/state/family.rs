@@ -89,7 +89,7 @@ impl CaptureState {
     fn build_process(&self, thread: &Thread, main: &Thread) -> Process {
         let container = self.containers.of(&thread.cgroups);
         let container_id = container.map_or("", |container| &container.id);
-        Process {
+        let process = Process {
             key: key(thread.pid),
             pid: thread.pid,
             parent_pid: main.ptid,
@@ -101,6 +101,7 @@ impl CaptureState {
             group: self.accounts.group(container_id, thread.gid),
             login_user: self.accounts.user(container_id, thread.login_uid),
             ..thread.process.clone()
-        }
+        };
+        Process { script: process.find_script(""), ..process }
     }
 }

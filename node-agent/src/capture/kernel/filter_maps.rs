@@ -11,7 +11,8 @@ use super::bpf_maps::{BpfMapError, failed, take};
 use super::map_value::MapValue;
 use crate::capture::kernel_event::Text;
 use crate::capture::syscall::kernel_filter::SyscallFilters;
-use crate::host_files::{NAMED_PATHS_MAX, NamedFile, named_files};
+use crate::helper::NAMED_FILES;
+use crate::host_files::NAMED_PATHS_MAX;
 
 /// Interval at which the files behind the paths in rules are determined again, as in `enrich`.
 const REFRESH: Duration = Duration::from_secs(10);
@@ -135,8 +136,11 @@ impl FilterMaps {
         if self.paths.is_empty() {
             return BTreeSet::new();
         }
-        let files = named_files(&self.paths).into_iter().map(|NamedFile { device, inode, .. }| (device, inode));
-        files.chain(self.paths.iter().map(|path| path_identity(path))).collect()
+        let found = NAMED_FILES.call(0, (self.paths.clone(), false));
+        let mut files =
+            found.map_or_else(|| self.files.clone(), |found| found.iter().map(|it| (it.device, it.inode)).collect());
+        files.extend(self.paths.iter().map(|path| path_identity(path)));
+        files
     }
 
     fn add_files(&mut self, found: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {

@@ -55,6 +55,16 @@ fn parse(text: &str) -> anyhow::Result<Value> {
     Ok(tree.unwrap_or(Value::Null))
 }
 
+/// Replaces each `init_config` of a plugin that is a mapping in a text.
+pub(super) fn parse_init_configs(tree: &mut Value) {
+    let plugins = tree.get_mut("plugins").and_then(Value::as_array_mut).into_iter().flatten();
+    for config in plugins.filter_map(|plugin| plugin.get_mut("init_config")) {
+        if let Some(parsed) = config.as_str().and_then(|text| parse(text).ok()).filter(Value::is_object) {
+            *config = parsed;
+        }
+    }
+}
+
 fn additional_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, Strategy)>> {
     let entries = tree.get("config_files").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     entries

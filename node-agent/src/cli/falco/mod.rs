@@ -2,6 +2,7 @@
 
 mod arguments;
 mod document;
+mod keys;
 mod lists;
 mod log;
 mod messages;
@@ -19,7 +20,7 @@ use tiercel_agent::config::Config;
 use tiercel_agent::detect::Statistics;
 use tiercel_agent::{app, rules};
 use tiercel_detection::{LoadReport, RuleFile, RuleSet};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 pub(super) use arguments::Arguments;
 
@@ -50,10 +51,7 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     info!("Falco version: {} (tiercel-agent {})", versions::FALCO_VERSION, env!("CARGO_PKG_VERSION"));
     info!("Falco initialized with configuration files:");
     files.iter().for_each(|file| info!("   {}", file.display()));
-    let ignored = settings::ignored(tree);
-    if !ignored.is_empty() {
-        debug!("Ignored keys: {}", ignored.join(", "));
-    }
+    settings.warnings.iter().for_each(|warning| warn!("{warning}"));
     if !arguments.validate.is_empty() {
         return validate(out, &rules::read(&arguments.validate)?, settings);
     }
@@ -159,7 +157,7 @@ fn detect(falco: FalcoConfig, config: &Config, rules: RuleSet) -> anyhow::Result
     let settings = &falco.settings;
     match (settings.syscalls, &settings.engine) {
         (true, EngineKind::Replay(file)) => return replay::run(config, rules, Some(file), settings.simulate_drops),
-        (false, _) if config.kubernetes_audit.file.is_some() => return replay::run(config, rules, None, false),
+        (false, _) if config.kubernetes_audit.reads_old_events => return replay::run(config, rules, None, false),
         _ if settings.simulate_drops => {
             warn!("syscall_event_drops.simulate_drops has no effect without a capture file")
         }

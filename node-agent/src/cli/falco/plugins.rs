@@ -4,23 +4,40 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use serde_json::Value;
-use tracing::warn;
+use tiercel_agent::containers::Engine;
+
+use super::keys::Keys;
 
 /// The plugin that reads Kubernetes audit events.
 const AUDIT: &str = "k8saudit";
 
-/// Plugins that only provide fields.
-const FIELDS: [&str; 2] = ["json", "container"];
+/// The default file for the certificate and the key of each server.
+pub(super) const CERTIFICATE: &str = "/etc/falco/falco.pem";
 
-/// The default file for the certificate and the key of the plugin.
-const CERTIFICATE: &str = "/etc/falco/falco.pem";
+/// The engines of the container plugin, with the protocols of their sockets.
+const ENGINES: [(&str, Engine); 4] =
+    [("docker", Engine::Docker), ("podman", Engine::Podman), ("cri", Engine::Cri), ("containerd", Engine::Cri)];
+
+/// The settings of all plugins.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Plugins {
+    /// The source of Kubernetes audit events, if it is enabled.
+    pub(super) audit: Option<AuditInput>,
+    pub(super) label_max_len: Option<usize>,
+    /// They replace the default sockets of their protocol.
+    pub(super) sockets: Vec<(Engine, Vec<PathBuf>)>,
+    /// If `k8smeta` is loaded: the name of this node, or empty for the host name.
+    pub(super) kubernetes_node: Option<String>,
+    pub(super) has_unsupported: bool,
+}
 
 /// The source of Kubernetes audit events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AuditInput {
     /// A log file, which is read from its start.
     File(PathBuf),
+    /// A log file, of which only new events are read.
+    Tail(PathBuf),
     /// A webhook for the API server.
     Webhook {
         /// The address to listen on.
@@ -32,41 +49,68 @@ pub(super) enum AuditInput {
     },
 }
 
-/// Returns the input of the audit plugin, if the configuration loads the plugin.
-pub(super) fn audit_input(tree: &Value) -> anyhow::Result<Option<AuditInput>> {
-    let entries = tree.get("plugins").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let named = |entry: &&Value, name: &str| entry.get("name").and_then(Value::as_str) == Some(name);
-    let loaded: Vec<&str> = match tree.get("load_plugins") {
-        None | Some(Value::Null) => entries.iter().filter_map(|entry| entry["name"].as_str()).collect(),
-        Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).collect(),
-        Some(other) => bail!("load_plugins: expected a list of names, found {other}"),
-    };
-    let mut input = None;
-    for name in loaded {
-        // Built-in plugins need no entry with the path of their library.
-        if FIELDS.contains(&name) {
-            continue;
-        }
-        let Some(entry) = entries.iter().find(|entry| named(entry, name)) else {
-            bail!("Cannot load plugin '{name}': plugin config not found for given name");
+impl Plugins {
+    pub(super) fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
+        let entries = keys.list("plugins").into_iter();
+        let mut entries: Vec<_> = entries.map(|entry| (entry.text("name").unwrap_or_default(), entry)).collect();
+        let loaded = match keys.get("load_plugins") {
+            None => entries.iter().map(|(name, _)| name.clone()).collect(),
+            Some(names) if names.tree.is_array() => keys.texts("load_plugins"),
+            Some(other) => bail!("load_plugins: expected a list of names, found {}", other.tree),
         };
-        match name {
-            AUDIT => input = Some(parse_entry(entry)?),
-            name => warn!("plugin {name} is not supported: ignoring rules of its source"),
+        let mut plugins = Self::default();
+        // The fields of containers are always there.
+        for (_, entry) in entries.extract_if(.., |(name, _)| name == "container") {
+            plugins.read_container(entry)?;
         }
+        for name in &loaded {
+            match (name.as_str(), entries.iter().find(|(known, _)| known == name)) {
+                // Built-in plugins need no entry with the path of their library.
+                ("container" | "json", _) => {}
+                (_, None) => bail!("Cannot load plugin '{name}': plugin config not found for given name"),
+                (AUDIT, Some((_, entry))) => plugins.audit = Some(parse_entry(*entry)?),
+                ("k8smeta", Some((_, entry))) => {
+                    plugins.kubernetes_node = Some(entry.text("init_config.nodeName").unwrap_or_default());
+                }
+                (_, Some((_, entry))) => {
+                    entry.take();
+                    keys.warn(format!("plugin {name} is not supported: its rules are omitted, all others are loaded"));
+                    plugins.has_unsupported = true;
+                }
+            }
+        }
+        for (name, entry) in entries.iter().filter(|(name, _)| !loaded.contains(name)) {
+            entry.take();
+            keys.warn(format!("plugins.name: {name} has no effect: it is not in load_plugins"));
+        }
+        Ok(plugins)
     }
-    Ok(input)
+
+    fn read_container(&mut self, entry: Keys<'_>) -> anyhow::Result<()> {
+        const LIMIT: &str = "init_config.label_max_len";
+        self.label_max_len = entry.get(LIMIT).map(|_| entry.number(LIMIT, 0)).transpose()?;
+        for (name, engine) in ENGINES {
+            let Some(keys) = entry.get(&format!("init_config.engines.{name}")) else { continue };
+            let is_enabled = keys.boolean("enabled", true)?;
+            let sockets = if is_enabled { keys.texts("sockets") } else { Vec::new() };
+            // The sockets of containerd are among those of CRI, which stay if only that engine is disabled.
+            if !sockets.is_empty() || !is_enabled && name != "containerd" {
+                self.sockets.push((engine, sockets.into_iter().map(PathBuf::from).collect()));
+            }
+        }
+        Ok(())
+    }
 }
 
-fn parse_entry(entry: &Value) -> anyhow::Result<AuditInput> {
-    let parameters = entry.get("open_params").and_then(Value::as_str).unwrap_or_default().trim();
-    let certificate = || {
-        let named = entry.pointer("/init_config/sslCertificate").and_then(Value::as_str);
-        Some(PathBuf::from(named.unwrap_or(CERTIFICATE)))
-    };
+fn parse_entry(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
+    let parameters = entry.text("open_params").unwrap_or_default();
+    let parameters = parameters.trim();
+    let certificate =
+        || Some(entry.text("init_config.sslCertificate").unwrap_or_else(|| CERTIFICATE.to_owned()).into());
     match parameters.split_once("://") {
         Some(("http", rest)) => webhook(rest, None),
         Some(("https", rest)) => webhook(rest, certificate()),
+        Some(("tail", path)) => Ok(AuditInput::Tail(path.into())),
         Some((scheme, _)) => bail!("plugin {AUDIT}: scheme \"{scheme}\" is not supported"),
         None if parameters.is_empty() => bail!("plugin {AUDIT}: open_params names neither a file nor a URL"),
         None => Ok(AuditInput::File(parameters.into())),
@@ -87,12 +131,14 @@ fn webhook(address: &str, certificate: Option<PathBuf>) -> anyhow::Result<AuditI
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::falco::keys::Usage;
 
     fn check(tree: Value, expected: Result<Option<AuditInput>, &str>) {
-        let found = audit_input(&tree).map_err(|error| error.to_string());
+        let found = Plugins::read(Keys { tree: &tree, usage: &Usage::default() });
+        let found = found.map(|plugins| plugins.audit).map_err(|error| error.to_string());
         match (&found, &expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{tree}"),
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{tree}: {found}"),

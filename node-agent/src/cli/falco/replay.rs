@@ -33,7 +33,7 @@ pub(super) fn run(
     }
     privileges::restrict(config)?;
     let hostname = config.node_name.as_str().into();
-    let context = OutputContext { hostname, time_zone: TimeZone::system(), time_format: config.time_format };
+    let context = OutputContext { time_format: config.time_format, ..OutputContext::new(hostname, TimeZone::system()) };
     let mut replay = Replay {
         engine: Engine::new(rules, context.clone()),
         context,

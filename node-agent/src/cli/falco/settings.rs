@@ -8,21 +8,33 @@ use anyhow::{Context as _, anyhow, bail};
 use serde_json::Value;
 use tiercel_agent::config::{
     DropAction, DropPolicy, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig, ProgramOutput,
-    SyslogOutput, TlsFiles,
+    SnapshotConfig, SyslogOutput, TlsFiles, WebserverOptions,
 };
-use tiercel_alert::Priority;
+use tiercel_alert::{Priority, Text};
 use tiercel_detection::event::EventSource;
 use tiercel_detection::rule::{AddedField, Addition, Selector, Switch};
 use tiercel_detection::{LoadOptions, Matching, TimeFormat};
 use tiercel_http_client::HttpOptions;
 
-use super::plugins::{self, AuditInput};
+use super::keys::{Keys, Usage};
+use super::plugins::{CERTIFICATE, Plugins};
 
 /// The socket of the system log.
 const SYSLOG_SOCKET: &str = "/dev/log";
 
 /// How long an output program may take for one alert.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// As in Falco.
+const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The keys that select values of metrics snapshots, with the beginnings of their names.
+const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
+    ("metrics.kernel_event_counters_enabled", &["scap."]),
+    ("metrics.resource_utilization_enabled", &["falco.cpu_", "falco.memory_"]),
+    ("metrics.rules_counters_enabled", &["falco.rules."]),
+    ("metrics.state_counters_enabled", &["falco.n_drops_full_threadtable"]),
+];
 
 /// The source of system calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,15 +47,14 @@ pub(super) enum EngineKind {
 }
 
 /// The settings of a run.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Settings {
     pub(super) rules_files: Vec<PathBuf>,
     pub(super) load: LoadOptions,
     pub(super) engine: EngineKind,
     /// Whether the source of system calls is enabled.
     pub(super) syscalls: bool,
-    /// The source of Kubernetes audit events, if it is enabled.
-    pub(super) audit: Option<AuditInput>,
+    pub(super) plugins: Plugins,
     pub(super) outputs: OutputsConfig,
     pub(super) json_output: bool,
     pub(super) time_format: TimeFormat,
@@ -54,20 +65,32 @@ pub(super) struct Settings {
     pub(super) watch_files: bool,
     /// The address of the web server, if it is enabled.
     pub(super) web_listen: Option<SocketAddr>,
+    pub(super) webserver: WebserverOptions,
+    pub(super) snapshots: Option<SnapshotConfig>,
+    /// What is configured but has no effect.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Settings {
     /// Validates the configuration.
     pub(super) fn parse(tree: &Value) -> anyhow::Result<Self> {
-        let keys = Keys(tree);
+        let usage = Usage::default();
+        let settings = Self::read(Keys { tree, usage: &usage })?;
+        Ok(Self { warnings: usage.finish(tree), ..settings })
+    }
+
+    fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
+        // They are part of the tree by now.
+        keys.get("config_files").map(Keys::take);
         let json_output = keys.boolean("json_output", false)?;
-        let audit = plugins::audit_input(tree)?;
+        let plugins = Plugins::read(keys)?;
+        let web_listen = web_listen(keys)?;
         Ok(Self {
             rules_files: rules_files(keys)?,
-            load: load_options(keys, audit.is_some())?,
+            load: load_options(keys, &plugins)?,
             engine: engine(keys)?,
             syscalls: true,
-            audit,
+            plugins,
             outputs: outputs(keys, json_output)?,
             json_output,
             time_format: if keys.boolean("time_format_iso_8601", false)? {
@@ -80,98 +103,11 @@ impl Settings {
             log_level: keys.text("log_level").unwrap_or_else(|| "info".to_owned()),
             log_stderr: keys.boolean("log_stderr", true)?,
             watch_files: keys.boolean("watch_config_files", true)?,
-            web_listen: web_listen(keys)?,
+            web_listen,
+            webserver: web_listen.map(|_| webserver(keys)).transpose()?.unwrap_or_default(),
+            snapshots: keys.boolean("metrics.enabled", false)?.then(|| snapshots(keys)).transpose()?,
+            warnings: Vec::new(),
         })
-    }
-}
-
-/// The keys that are read, or that describe what this program does in any case.
-const KEYS: [&str; 30] = [
-    "append_output",
-    "base_syscalls",
-    "buffered_outputs",
-    "config_files",
-    "engine",
-    "file_output",
-    "grpc",
-    "grpc_output",
-    "http_output",
-    "json_include_message_property",
-    "json_include_output_fields_property",
-    "json_include_output_property",
-    "json_include_tags_property",
-    "json_output",
-    "load_plugins",
-    "log_level",
-    "log_stderr",
-    "plugins",
-    "priority",
-    "program_output",
-    "rule_matching",
-    "rules",
-    "rules_file",
-    "rules_files",
-    "stdout_output",
-    "syscall_event_drops",
-    "syslog_output",
-    "time_format_iso_8601",
-    "watch_config_files",
-    "webserver",
-];
-
-/// Returns the top-level keys that have no effect.
-pub(super) fn ignored(tree: &Value) -> Vec<&str> {
-    let keys = tree.as_object().into_iter().flat_map(|keys| keys.keys().map(String::as_str));
-    keys.filter(|key| !KEYS.contains(key)).collect()
-}
-
-/// A tree whose scalars are typed, as in a file, or texts, as from `-o`.
-#[derive(Clone, Copy)]
-struct Keys<'a>(&'a Value);
-
-impl<'a> Keys<'a> {
-    fn get(self, path: &str) -> Option<&'a Value> {
-        let found = path.split('.').try_fold(self.0, |value, key| value.get(key));
-        found.filter(|value| !value.is_null())
-    }
-
-    fn text(self, path: &str) -> Option<String> {
-        scalar(self.get(path)?)
-    }
-
-    fn boolean(self, path: &str, default: bool) -> anyhow::Result<bool> {
-        let Some(text) = self.text(path) else { return Ok(default) };
-        match text.to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "y" => Ok(true),
-            "false" | "no" | "off" | "n" => Ok(false),
-            _ => bail!("{path}: expected true or false, found `{text}`"),
-        }
-    }
-
-    fn number(self, path: &str, default: f64) -> anyhow::Result<f64> {
-        let Some(text) = self.text(path) else { return Ok(default) };
-        text.parse().map_err(|_| anyhow!("{path}: expected a number, found `{text}`"))
-    }
-
-    /// Returns the items of a list. A single value counts as a list with one item.
-    fn list(self, path: &str) -> Vec<&'a Value> {
-        match self.get(path) {
-            None => Vec::new(),
-            Some(Value::Array(items)) => items.iter().collect(),
-            Some(item) => vec![item],
-        }
-    }
-
-    fn texts(self, path: &str) -> Vec<String> {
-        self.list(path).into_iter().filter_map(scalar).collect()
-    }
-}
-
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
 }
 
@@ -186,7 +122,11 @@ fn rules_files(keys: Keys<'_>) -> anyhow::Result<Vec<PathBuf>> {
 
 fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
     match keys.text("engine.kind").as_deref() {
-        None | Some("modern_ebpf" | "kmod" | "ebpf") => Ok(EngineKind::Live),
+        None | Some("modern_ebpf") => Ok(EngineKind::Live),
+        Some(driver @ ("kmod" | "ebpf")) => {
+            keys.warn(format!("engine.kind: {driver} has no effect: the agent always uses its own BPF programs"));
+            Ok(EngineKind::Live)
+        }
         Some("nodriver") => Ok(EngineKind::NoDriver),
         Some("replay") => {
             let file = keys.text("engine.replay.capture_file").filter(|file| !file.is_empty());
@@ -200,7 +140,7 @@ fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
 }
 
 /// Returns the options for loading rules. Rules for audit events are loaded only if the audit plugin is enabled.
-fn load_options(keys: Keys<'_>, with_audit: bool) -> anyhow::Result<LoadOptions> {
+fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions> {
     let matching = match keys.text("rule_matching").as_deref() {
         None | Some("first") => Matching::First,
         Some("all") => Matching::All,
@@ -212,9 +152,16 @@ fn load_options(keys: Keys<'_>, with_audit: bool) -> anyhow::Result<LoadOptions>
             format!("Unknown priority \"{name}\"--must be one of emergency, alert, critical, error, warning, notice, informational, debug")
         })?,
     };
-    let (suggested, additions) = additions(keys)?;
+    let (suggested, mut additions) = additions(keys)?;
+    let static_fields = keys.get("static_fields").into_iter().flat_map(Keys::entries);
+    let static_fields: Vec<(Text, Text)> = static_fields.map(|(name, value)| (name.into(), value.into())).collect();
+    if suggested {
+        let printed = |(name, _): &(Text, Text)| format!("static_{}=%static.{name}", name.replace('.', "_"));
+        additions
+            .splice(..0, static_fields.iter().map(|field| Addition { text: printed(field), ..Addition::default() }));
+    }
     let switches = keys.list("rules").into_iter().map(switch).collect::<anyhow::Result<_>>()?;
-    let sources = if with_audit { EventSource::ALL.to_vec() } else { vec![EventSource::Syscall] };
+    let sources = if plugins.audit.is_some() { EventSource::ALL.to_vec() } else { vec![EventSource::Syscall] };
     Ok(LoadOptions {
         minimum_priority,
         matching,
@@ -223,19 +170,21 @@ fn load_options(keys: Keys<'_>, with_audit: bool) -> anyhow::Result<LoadOptions>
         switches,
         sources,
         recorded: None,
+        static_fields,
+        lacks_plugins: plugins.has_unsupported,
     })
 }
 
-fn switch(entry: &Value) -> anyhow::Result<Switch> {
+fn switch(entry: Keys<'_>) -> anyhow::Result<Switch> {
     let (enabled, what) = match (entry.get("enable"), entry.get("disable")) {
         (Some(what), None) => (true, what),
         (None, Some(what)) => (false, what),
-        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `enable` or `disable`, found {entry}"),
+        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `enable` or `disable`, found {}", entry.tree),
     };
-    let selector = match (Keys(what).text("rule"), Keys(what).text("tag")) {
+    let selector = match (what.text("rule"), what.text("tag")) {
         (Some(rule), None) => Selector::Name(rule),
         (None, Some(tag)) => Selector::Tag(tag),
-        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `rule` or `tag`, found {what}"),
+        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `rule` or `tag`, found {}", what.tree),
     };
     Ok(Switch { selector, enabled })
 }
@@ -245,7 +194,6 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
     let mut suggested = false;
     let mut additions = Vec::new();
     for entry in keys.list("append_output") {
-        let entry = Keys(entry);
         suggested |= entry.boolean("suggested_output", false)?;
         let addition = Addition {
             rule: entry.text("match.rule"),
@@ -261,17 +209,9 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
     Ok((suggested, additions))
 }
 
-fn added_fields(entry: &Value) -> Vec<AddedField> {
-    match entry {
-        Value::Object(fields) => fields
-            .iter()
-            .filter_map(|(key, format)| {
-                Some(AddedField::Formatted { key: key.as_str().into(), format: scalar(format)? })
-            })
-            .collect(),
-        Value::String(name) => vec![AddedField::Field(name.clone())],
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => Vec::new(),
-    }
+fn added_fields(entry: Keys<'_>) -> Vec<AddedField> {
+    let formatted = entry.entries().map(|(key, format)| AddedField::Formatted { key: key.into(), format });
+    formatted.chain(entry.scalar().map(AddedField::Field)).collect()
 }
 
 fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
@@ -301,7 +241,11 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
         true => Some(http(keys, needed("http_output.url")?, format)?),
         false => None,
     };
-    let grpc = if enabled("grpc")? && enabled("grpc_output")? { vec![grpc(keys)?] } else { Vec::new() };
+    let (has_server, has_output) = (enabled("grpc")?, enabled("grpc_output")?);
+    if has_server != has_output {
+        keys.warn("grpc.enabled and grpc_output.enabled have no effect without each other".to_owned());
+    }
+    let grpc = if has_server && has_output { vec![grpc(keys)?] } else { Vec::new() };
     Ok(OutputsConfig { stdout, file, syslog, program, http, grpc, json_keys: json_keys(keys)? })
 }
 
@@ -333,8 +277,8 @@ fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutpu
     let options = HttpOptions {
         url: Some(url),
         ca_file: file("http_output.ca_cert"),
-        cert_file: file("http_output.client_cert").filter(|_| sends_certificate),
-        key_file: file("http_output.client_key").filter(|_| sends_certificate),
+        cert_file: sends_certificate.then(|| file("http_output.client_cert")).flatten(),
+        key_file: sends_certificate.then(|| file("http_output.client_key")).flatten(),
         ..HttpOptions::default()
     };
     let output = HttpOutput { options, format };
@@ -356,15 +300,42 @@ fn web_listen(keys: Keys<'_>) -> anyhow::Result<Option<SocketAddr>> {
     if !keys.boolean("webserver.enabled", false)? {
         return Ok(None);
     }
-    if keys.boolean("webserver.ssl_enabled", false)? {
-        bail!("webserver.ssl_enabled: not supported");
-    }
     let address = keys.text("webserver.listen_address").unwrap_or_else(|| "0.0.0.0".to_owned());
     let port = keys.text("webserver.listen_port").unwrap_or_else(|| "8765".to_owned());
     let address: IpAddr =
         address.parse().map_err(|_| anyhow!("webserver.listen_address: expected an address, found `{address}`"))?;
     let port = port.parse().map_err(|_| anyhow!("webserver.listen_port: expected a port, found `{port}`"))?;
     Ok(Some(SocketAddr::new(address, port)))
+}
+
+fn webserver(keys: Keys<'_>) -> anyhow::Result<WebserverOptions> {
+    let default = WebserverOptions::default();
+    let certificate = || keys.text("webserver.ssl_certificate").unwrap_or_else(|| CERTIFICATE.to_owned()).into();
+    Ok(WebserverOptions {
+        health_path: keys.text("webserver.k8s_healthz_endpoint").unwrap_or(default.health_path),
+        serves_metrics: keys.boolean("webserver.prometheus_metrics_enabled", default.serves_metrics)?,
+        certificate: keys.boolean("webserver.ssl_enabled", false)?.then(certificate),
+        workers: keys.number::<u8>("webserver.threadiness", 0)?.max(1).into(),
+    })
+}
+
+fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
+    let text = keys.text("metrics.interval").unwrap_or_else(|| "5s".to_owned());
+    let interval = text.parse().map(Duration::from_millis).ok().or_else(|| humantime::parse_duration(&text).ok());
+    let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
+    let mut omitted = Vec::new();
+    for (group, prefixes) in SNAPSHOT_GROUPS {
+        omitted.extend(if keys.boolean(group, true)? { &[] } else { prefixes });
+    }
+    Ok(SnapshotConfig {
+        interval: interval
+            .with_context(|| format!("metrics.interval: expected at least 100ms, such as 1h, found `{text}`"))?,
+        as_alert: keys.boolean("metrics.output_rule", false)?,
+        file: keys.text("metrics.output_file").filter(|file| !file.is_empty()).map(PathBuf::from),
+        omitted,
+        with_zeros: keys.boolean("metrics.include_empty_values", false)?,
+        in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
+    })
 }
 
 fn drop_policy(keys: Keys<'_>) -> anyhow::Result<DropPolicy> {
@@ -403,13 +374,69 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::falco::document;
+    use crate::cli::falco::keys::DEFAULTS;
 
     #[test]
     fn invalid_drop_policy_is_rejected() {
-        let parse = |drops| drop_policy(Keys(&json!({"syscall_event_drops": drops})));
+        let parse =
+            |drops| drop_policy(Keys { tree: &json!({"syscall_event_drops": drops}), usage: &Usage::default() });
         assert!(parse(json!({"actions": ["ignore", "log"]})).is_err());
         assert!(parse(json!({"actions": ["shout"]})).is_err());
         assert_eq!(parse(json!({"actions": ["log", "alert"]})).unwrap().actions, [DropAction::Log, DropAction::Alert]);
         assert!(parse(json!({"threshold": 1.1})).is_err() && parse(json!({"threshold": -1})).is_err());
+    }
+
+    /// Returns the JSON pointers of all scalars.
+    fn leaves(tree: &Value) -> Vec<String> {
+        let children: Vec<(String, &Value)> = match tree {
+            Value::Object(entries) => entries.iter().map(|(key, child)| (key.clone(), child)).collect(),
+            Value::Array(items) => items.iter().enumerate().map(|(at, child)| (at.to_string(), child)).collect(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return vec![String::new()],
+        };
+        children
+            .iter()
+            .flat_map(|(key, child)| leaves(child).into_iter().map(move |it| format!("/{key}{it}")))
+            .collect()
+    }
+
+    /// `TIERCEL_FALCO_YAML` names the file of a release of Falco, to be used instead of our list of its keys.
+    #[test]
+    fn each_changed_key_has_an_effect_or_is_named() {
+        const ALWAYS_READ: &str = "append_output[0].suggested_output=true engine.kind=modern_ebpf file_output.enabled=false \
+            http_output.enabled=false json_include_message_property=false json_include_output_fields_property=true \
+            json_include_output_property=true json_include_tags_property=true json_output=false log_level=info log_stderr=true \
+            metrics.enabled=false priority=debug program_output.enabled=false rule_matching=first rules_files[0]=a \
+            stdout_output.enabled=true syscall_event_drops.actions[0]=log syscall_event_drops.max_burst=1 \
+            syscall_event_drops.rate=0 syscall_event_drops.simulate_drops=false syscall_event_drops.threshold=0 \
+            syslog_output.enabled=true time_format_iso_8601=false watch_config_files=true webserver.enabled=true";
+        let mut tree = json!({});
+        for option in ALWAYS_READ.split(' ').chain(DEFAULTS.split(' ')).filter(|it| !it.starts_with("plugins.")) {
+            document::assign(&mut tree, option).unwrap();
+        }
+        if let Some(file) = std::env::var_os("TIERCEL_FALCO_YAML") {
+            tree = document::read(file.as_ref()).unwrap().0;
+        }
+        tree.as_object_mut().unwrap().remove("config_files");
+        let before = Settings::parse(&tree).unwrap();
+        assert_eq!(before.warnings, [""; 0]);
+        let pointers = leaves(&tree);
+        assert!(pointers.len() > 90, "{pointers:?}");
+        let has_no_effect = |pointer: &&String| {
+            let mut tree = tree.clone();
+            let value = tree.pointer_mut(pointer).unwrap();
+            let text = value.to_string().replace('"', "");
+            *value = match (text.parse::<bool>(), text.parse::<u64>()) {
+                (Ok(value), _) => json!(!value),
+                (_, Ok(value)) => json!(value + 2),
+                _ => json!("other"),
+            };
+            let key = pointer.rsplit('/').find(|key| key.parse::<usize>().is_err()).unwrap();
+            Settings::parse(&tree).is_ok_and(|after| {
+                let is_named = after.warnings.iter().any(|warning| warning.contains(key));
+                !is_named && Settings { warnings: Vec::new(), ..after } == before
+            })
+        };
+        assert_eq!(pointers.iter().filter(has_no_effect).collect::<Vec<_>>(), [""; 0]);
     }
 }

@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use tiercel_agent::config::{
     CaptureSource, Config, ConfigSource, KubernetesAuditConfig, RulesConfig, WebhookConfig, WebhookTls, host_name,
 };
+use tiercel_agent::containers::{ContainerOptions, Engine, RuntimeSockets};
 use tiercel_detection::event::EventSource;
 use tiercel_detection::rule::Addition;
 use tracing::{info, warn};
 
 use super::arguments::Arguments;
 use super::document;
-use super::plugins::AuditInput;
+use super::plugins::{AuditInput, Plugins};
 use super::settings::{EngineKind, Settings};
 
 const DEFAULT_CONFIG: &str = "/etc/falco/falco.yaml";
@@ -24,7 +25,7 @@ const DEFAULT_CONFIG: &str = "/etc/falco/falco.yaml";
 const PRINT_PRESETS: [&str; 6] = ["c", "container", "k", "kubernetes", "m", "mesos"];
 
 /// The keys that a reload applies.
-const RULE_KEYS: [&str; 8] = [
+const RULE_KEYS: [&str; 9] = [
     "append_output",
     "config_files",
     "priority",
@@ -32,6 +33,7 @@ const RULE_KEYS: [&str; 8] = [
     "rules",
     "rules_file",
     "rules_files",
+    "static_fields",
     "watch_config_files",
 ];
 
@@ -70,7 +72,7 @@ impl FalcoConfig {
             options: self.settings.load.clone(),
             watch: self.settings.watch_files,
             settings_files: [&self.files[..], &missing].concat(),
-            with_audit: self.settings.audit.is_some(),
+            with_audit: self.settings.plugins.audit.is_some(),
         })
     }
 
@@ -78,13 +80,16 @@ impl FalcoConfig {
         let settings = &self.settings;
         let mut config = Config {
             rules,
-            kubernetes_audit: settings.audit.clone().map(audit).unwrap_or_default(),
+            kubernetes_audit: settings.plugins.audit.clone().map(audit).unwrap_or_default(),
             outputs: settings.outputs.clone(),
             webserver_listen: settings.web_listen,
+            webserver: settings.webserver.clone(),
+            snapshots: settings.snapshots.clone(),
             time_format: settings.time_format,
             time_limit: self.arguments.seconds.map(Duration::from_secs),
-            ..defaults()?
+            ..defaults(settings.plugins.kubernetes_node.as_deref())?
         };
+        configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
         if !settings.syscalls || settings.engine != EngineKind::Live {
             config.capture.source = CaptureSource::Nothing;
@@ -107,6 +112,7 @@ impl ConfigSource for FalcoConfig {
         let new = Self::read(&self.arguments)?;
         // Scripts search for the first part.
         info!("SIGHUP received, restarting... only the rules, with their settings");
+        new.settings.warnings.iter().for_each(|warning| warn!("{warning}"));
         let keys = [&self.tree, &new.tree].into_iter().filter_map(Value::as_object).flat_map(|tree| tree.keys());
         let changed: BTreeSet<_> = keys.filter(|key| self.tree.get(key) != new.tree.get(key)).collect();
         for key in changed.into_iter().filter(|key| !RULE_KEYS.contains(&key.as_str())) {
@@ -127,6 +133,7 @@ fn configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)>
     for option in &arguments.options {
         document::assign(&mut tree, option)?;
     }
+    document::parse_init_configs(&mut tree);
     Ok((tree, files))
 }
 
@@ -157,16 +164,40 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
             && (arguments.enable_source.is_empty() || is_named(&arguments.enable_source))
     };
     settings.syscalls = is_on(EventSource::Syscall);
-    settings.audit.take_if(|_| !is_on(EventSource::KubernetesAudit));
-    if !settings.syscalls && settings.audit.is_none() {
+    settings.plugins.audit.take_if(|_| !is_on(EventSource::KubernetesAudit));
+    if !settings.syscalls && settings.plugins.audit.is_none() {
         bail!("All event sources are disabled");
     }
     Ok(())
 }
 
-/// Returns the configuration of an agent without `agent.yaml`.
-fn defaults() -> anyhow::Result<Config> {
+fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
+    options.label_max_len = plugins.label_max_len.unwrap_or(options.label_max_len);
+    let RuntimeSockets { docker, podman, podman_rootless, cri } = &mut options.sockets;
+    for (engine, sockets) in [(Engine::Docker, docker), (Engine::Podman, podman), (Engine::Cri, cri)] {
+        let configured: Vec<_> =
+            plugins.sockets.iter().filter(|(of, _)| *of == engine).map(|(_, it)| &it[..]).collect();
+        if !configured.is_empty() {
+            *sockets = configured.concat();
+            *podman_rootless &= engine != Engine::Podman || !sockets.is_empty();
+        }
+    }
+}
+
+/// Returns the configuration of an agent without `agent.yaml`. With the name of its node, it uses the API server instead of the
+/// collector of `k8smeta`.
+fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let mut variables = Vec::new();
+    let api = |key: &str, value: &str| (format!("TIERCEL_AGENT__CONTAINERS__KUBERNETES_API__{key}"), value.to_owned());
+    match kubernetes_node {
+        Some(node) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() => {
+            variables.extend([api("ENABLED", "true")].into_iter().chain((!node.is_empty()).then(|| api("NODE", node))));
+        }
+        Some(_) => warn!(
+            "plugin k8smeta: outside of a pod, the owners of pods are missing unless containers.kubernetes_api is set"
+        ),
+        None => {}
+    }
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
             Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => variables.push((name, value)),
@@ -181,6 +212,7 @@ fn defaults() -> anyhow::Result<Config> {
 fn audit(input: AuditInput) -> KubernetesAuditConfig {
     match input {
         AuditInput::File(path) => KubernetesAuditConfig { webhook: None, file: Some(path), reads_old_events: true },
+        AuditInput::Tail(path) => KubernetesAuditConfig { file: Some(path), ..Default::default() },
         AuditInput::Webhook { listen, path, certificate } => {
             // Falco expects the certificate and the key in one file.
             let tls = certificate.map(|file| WebhookTls { certificate: file.clone(), key: file, client_ca: None });

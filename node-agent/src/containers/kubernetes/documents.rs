@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+/// Any object, such as a node or an owner.
 #[derive(Debug, Deserialize)]
-pub(super) struct Node {
+pub(super) struct Object {
     pub(super) metadata: Metadata,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Pod {
     pub(super) status: PodStatus,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Metadata {
     pub(super) name: String,
@@ -57,6 +58,18 @@ pub(super) struct Metadata {
     pub(super) uid: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) resource_version: String,
+    pub(super) owner_references: Vec<OwnerReference>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct OwnerReference {
+    pub(super) api_version: String,
+    pub(super) kind: String,
+    pub(super) name: String,
+    pub(super) uid: String,
+    /// At most one owner of an object is its controller.
+    pub(super) controller: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,6 +1,7 @@
-//! Metadata from the Kubernetes API server: current pod labels, and containers whose runtime is not accessible.
+//! Metadata from the Kubernetes API server: current labels and owners of pods, and containers whose runtime is not accessible.
 
 mod documents;
+mod owners;
 mod pods;
 #[cfg(test)]
 mod tests;
@@ -8,10 +9,14 @@ mod watcher;
 
 use std::path::PathBuf;
 
+pub(super) use owners::follow_owners;
 pub(super) use pods::SharedPods;
 use tiercel_http_client::Url;
 pub use watcher::node_labels;
 pub(super) use watcher::watch;
+
+/// The name of the API server among the components.
+const COMPONENT: &str = "kubernetes_api";
 
 /// Connection to an API server. The defaults are those of every pod.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustc_hash::FxHashMap;
+use tiercel_detection::event::KubernetesObject;
+use tokio::sync::Notify;
 
 use super::documents::{Change, Pod, PodList};
 use crate::containers::describe::{ContainerDetails, Labels, sorted_labels};
@@ -13,16 +15,27 @@ const PODS_MAX: usize = 2_048;
 
 /// The pods, updated by the watcher and read by container lookups.
 #[derive(Debug, Clone, Default)]
-pub(in crate::containers) struct SharedPods(Arc<Mutex<Pods>>);
+pub(in crate::containers) struct SharedPods {
+    pods: Arc<Mutex<Pods>>,
+    /// Notified by the watcher.
+    pub(super) changed: Arc<Notify>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Pods {
-    by_uid: FxHashMap<String, Pod>,
+    pub(super) by_uid: FxHashMap<String, Pod>,
+    /// By the UID of the pod.
+    pub(super) objects: FxHashMap<String, Arc<[KubernetesObject]>>,
 }
 
 impl SharedPods {
     pub(super) fn lock(&self) -> MutexGuard<'_, Pods> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a pod, its namespace and its owners.
+    pub(in crate::containers) fn objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
+        self.lock().objects.get(uid).cloned()
     }
 
     /// Adds the current labels of the pod to a container.

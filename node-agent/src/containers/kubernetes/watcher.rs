@@ -7,9 +7,10 @@ use anyhow::{Context as _, bail};
 use tiercel_http_client::{HttpClient, HttpOptions, Response, StatusCode, read_text};
 use tracing::{info, warn};
 
-use super::ApiServer;
-use super::documents::{Change, Node, PodList};
+use super::documents::{Change, Object, PodList};
 use super::pods::SharedPods;
+use super::{ApiServer, COMPONENT};
+use crate::status::report_problem;
 
 /// Timeout for the response of the server, and for the list of pods.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,7 +21,7 @@ const WATCH_SECONDS: u64 = 240;
 /// Delays after failures. They are randomised, so that thousands of agents do not connect at the same time when an API
 /// server is back.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Limits for the size of a list and of one change. A pod has at most 1.5 MiB, typically 10 KiB.
 const LIST_BYTES_MAX: usize = 64 << 20;
@@ -38,6 +39,7 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
         if let Err(error) = result {
             let error = format!("{error:#}");
             warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch the pods of this node, retrying");
+            report_problem(COMPONENT, Some(format!("failed to watch the pods of this node: {error}")));
         }
         tokio::time::sleep(delay.mul_f64(rand::random_range(0.5..1.5))).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
@@ -52,7 +54,7 @@ pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, 
     let client = client(server)?;
     // With this version, the server responds from its cache.
     let url = server.url.join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
-    let node: Node = serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
+    let node: Object = serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
     Ok(node.metadata.labels)
 }
 
@@ -64,6 +66,8 @@ async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> an
     let mut version = list.metadata.resource_version.clone();
     info!(pods = list.items.len(), node = server.node, "watching the pods of this node");
     pods.lock().replace(list);
+    pods.changed.notify_one();
+    report_problem(COMPONENT, None);
     *listed = true;
     loop {
         let seconds = WATCH_SECONDS.to_string();
@@ -87,6 +91,7 @@ async fn watch_changes(mut response: Response, pods: &SharedPods, mut version: S
             let change: Change = serde_json::from_slice(&buffer[..end]).context("failed to parse a pod change")?;
             buffer.drain(..=end);
             version = pods.lock().apply(change)?;
+            pods.changed.notify_one();
         }
         if buffer.len() > LINE_BYTES_MAX {
             bail!("a pod change exceeds {LINE_BYTES_MAX} bytes");
@@ -95,7 +100,7 @@ async fn watch_changes(mut response: Response, pods: &SharedPods, mut version: S
     Ok(version)
 }
 
-fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
+pub(super) fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
     let options = HttpOptions {
         url: Some(server.url.to_string()),
         ca_file: Some(server.ca.clone()),

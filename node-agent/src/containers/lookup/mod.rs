@@ -16,12 +16,14 @@ use std::time::Duration;
 use std::{io, thread};
 
 use tiercel_alert::Text;
+use tiercel_detection::event::KubernetesObject;
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{debug, warn};
 
 use super::describe::{ContainerDetails, ContainerUpdate};
 use super::kubernetes::{self, SharedPods};
 use super::sockets::{ContainerOptions, Engine, Socket};
+use crate::status::components;
 
 /// Limit of pending requests. A node runs a few hundred containers, all of which are requested when the agent starts.
 const REQUESTS_MAX: usize = 4_096;
@@ -45,6 +47,9 @@ const RETRY_DELAYS: [Duration; 6] = [
 
 /// Delay after which Docker is queried for the metadata that its files do not contain.
 const REMAINDER_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a failure is shown: longer than the time between two repeated requests.
+const FAILURE_SHOWN: Duration = Duration::from_secs(18);
 
 /// Counters of requests: `requests = rejected + found + unknown + failed + pending`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -81,6 +86,8 @@ fn add(counter: &AtomicU64) {
 struct LookupRequest {
     id: Text,
     engine: Text,
+    /// For a repeated request: whether the container is known.
+    repeated: Option<bool>,
 }
 
 /// Response of one runtime.
@@ -94,8 +101,8 @@ enum Outcome {
     Known(Box<ContainerDetails>),
     /// No runtime knows the container.
     Unknown,
-    /// A runtime could not be queried.
-    Failed,
+    /// A runtime could not be queried, with the reason.
+    Failed(String),
 }
 
 /// A container runtime.
@@ -112,6 +119,7 @@ pub struct Lookups {
     requests: mpsc::Sender<LookupRequest>,
     updates: mpsc::Receiver<ContainerUpdate>,
     counters: Arc<Counters>,
+    pods: Option<SharedPods>,
 }
 
 impl Lookups {
@@ -126,20 +134,42 @@ impl Lookups {
         let counters = Arc::new(Counters::default());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let shared = Arc::clone(&counters);
+        let pods = options.kubernetes_api.clone().map(|server| {
+            let pods = SharedPods::default();
+            runtime.spawn(kubernetes::watch(server.clone(), pods.clone()));
+            runtime.spawn(kubernetes::follow_owners(server, pods.clone()));
+            pods
+        });
+        let concurrent = Semaphore::new(CONCURRENT_MAX);
+        let context = LookupContext { options, counters: shared, updates: sender, pods: pods.clone(), concurrent };
         thread::Builder::new()
             .name("containers".to_owned())
-            .spawn(move || runtime.block_on(run(received, sender, Arc::new(options), shared)))?;
-        Ok(Self { requests, updates, counters })
+            .spawn(move || runtime.block_on(run(received, Arc::new(context))))?;
+        Ok(Self { requests, updates, counters, pods })
     }
 
     /// Requests the metadata of a container by its full ID. Returns whether there will be an update.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
         add(&self.counters.requests);
-        let is_accepted = self.requests.try_send(LookupRequest { id: id.clone(), engine: engine.clone() }).is_ok();
+        let is_accepted =
+            self.requests.try_send(LookupRequest { id: id.clone(), engine: engine.clone(), repeated: None }).is_ok();
         if !is_accepted {
             add(&self.counters.rejected);
         }
         is_accepted
+    }
+
+    /// Makes one more attempt. Returns whether there will be an update.
+    pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
+        // Each request starts the service of podman, so it gets none that only checks it.
+        let is_useful = Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
+        let request = LookupRequest { id: id.clone(), engine: engine.clone(), repeated: Some(is_known) };
+        is_useful && self.requests.try_send(request).is_ok()
+    }
+
+    /// Returns a pod of this node, its namespace and its owners.
+    pub fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
+        self.pods.as_ref()?.objects(uid)
     }
 
     /// Returns the metadata received since the previous call.
@@ -173,25 +203,16 @@ fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
     })
 }
 
-async fn run(
-    mut requests: mpsc::Receiver<LookupRequest>,
-    updates: mpsc::Sender<ContainerUpdate>,
-    options: Arc<ContainerOptions>,
-    counters: Arc<Counters>,
-) {
+async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupContext>) {
     let open = Arc::new(Semaphore::new(REQUESTS_MAX));
-    let pods = options.kubernetes_api.clone().map(|server| {
-        let pods = SharedPods::default();
-        tokio::spawn(kubernetes::watch(server, pods.clone()));
-        pods
-    });
-    let context =
-        Arc::new(LookupContext { options, counters, updates, pods, concurrent: Semaphore::new(CONCURRENT_MAX) });
     while let Some(request) = requests.recv().await {
         let Ok(permit) = Arc::clone(&open).acquire_owned().await else { return };
         let context = Arc::clone(&context);
         tokio::spawn(async move {
-            let details = context.look_up(&request).await;
+            let details = match request.repeated {
+                Some(is_known) => context.look_up_again(&request, is_known).await,
+                None => context.look_up(&request).await,
+            };
             context.send(&request, details, false).await;
             drop(permit);
         });
@@ -200,7 +221,7 @@ async fn run(
 
 /// Shared state of all lookups.
 struct LookupContext {
-    options: Arc<ContainerOptions>,
+    options: ContainerOptions,
     counters: Arc<Counters>,
     updates: mpsc::Sender<ContainerUpdate>,
     /// The pods of this node, if the Kubernetes API server is used.
@@ -235,18 +256,40 @@ impl LookupContext {
                     add(&self.counters.unknown);
                     return None;
                 }
-                (Outcome::Unknown | Outcome::Failed, Some(delay)) => {
+                (Outcome::Unknown | Outcome::Failed(_), Some(delay)) => {
                     add(&self.counters.retries);
                     tokio::time::sleep(*delay).await;
                 }
                 (Outcome::Unknown, None) => add(&self.counters.unknown),
-                (Outcome::Failed, None) => {
+                (Outcome::Failed(error), None) => {
                     add(&self.counters.failed);
-                    warn!(container = &*request.id, engine = &*request.engine, "failed to query container runtimes");
+                    warn!(container = &*request.id, error, "failed to query container runtimes, retrying");
                 }
             }
         }
         early
+    }
+
+    /// Only these failures are reported: their containers still run, and a stale socket of another runtime is harmless.
+    async fn look_up_again(&self, request: &LookupRequest, is_known: bool) -> Option<Box<ContainerDetails>> {
+        self.counters.retries.fetch_add((!is_known).into(), Ordering::Relaxed);
+        let sockets = self.options.sockets.for_engine(&request.engine);
+        let error = match self.query_runtimes(request, &sockets).await {
+            Outcome::Known(details) => return Some(details),
+            Outcome::Failed(error) => Some(error),
+            Outcome::Unknown if is_known && sockets.is_empty() && !self.may_be_in_pod(request) => {
+                Some(format!("the socket of {} is gone", request.engine))
+            }
+            Outcome::Unknown => None,
+        };
+        if let Some(error) = error {
+            components().warn(
+                "container_runtime",
+                &format!("containers can lack name and image: {error}"),
+                FAILURE_SHOWN,
+            );
+        }
+        self.pods.as_ref().filter(|_| !is_known)?.describe(&request.id)
     }
 
     /// Returns whether the container may be in a pod of Kubernetes.
@@ -274,7 +317,16 @@ impl LookupContext {
     }
 
     async fn query_all(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
-        let Ok(_permit) = self.concurrent.acquire().await else { return Outcome::Failed };
+        match self.query_runtimes(request, sockets).await {
+            known @ Outcome::Known(_) => known,
+            outcome @ (Outcome::Unknown | Outcome::Failed(_)) => {
+                self.pods.as_ref().and_then(|pods| pods.describe(&request.id)).map_or(outcome, Outcome::Known)
+            }
+        }
+    }
+
+    async fn query_runtimes(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
+        let _permit = self.concurrent.acquire().await;
         let mut outcome = Outcome::Unknown;
         for Socket { engine, path } in sockets {
             let found = match engine {
@@ -286,12 +338,11 @@ impl LookupContext {
                 Ok(Found::Unknown) => {}
                 Err(error) => {
                     debug!(socket = %path.display(), error = format!("{error:#}"), "failed to query container runtime");
-                    outcome = Outcome::Failed;
+                    outcome = Outcome::Failed(format!("{}: {error:#}", path.display()));
                 }
             }
         }
-        let in_pod = self.pods.as_ref().and_then(|pods| pods.describe(&request.id));
-        in_pod.map_or(outcome, Outcome::Known)
+        outcome
     }
 
     async fn send(&self, request: &LookupRequest, mut details: Option<Box<ContainerDetails>>, is_partial: bool) {

@@ -122,76 +122,77 @@ fn docker_describes_a_container() {
         "docker",
         only(Engine::Docker, &path),
         expect![[r#"
-        Some(
-            Container {
-                id: "3ad7b26ded6d",
-                full_id: "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e",
-                engine: "docker",
-                name: Some(
-                    "web",
-                ),
-                image: Some(
-                    "registry:5000/shop/web:v2",
-                ),
-                image_id: Some(
-                    "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
-                ),
-                image_repository: Some(
-                    "registry:5000/shop/web",
-                ),
-                image_tag: Some(
-                    "v2",
-                ),
-                image_digest: Some(
-                    "sha256:77",
-                ),
-                privileged: Some(
-                    true,
-                ),
-                host_network: Some(
-                    true,
-                ),
-                host_pid: Some(
-                    false,
-                ),
-                host_ipc: Some(
-                    false,
-                ),
-                mounts: Some(
-                    [
-                        Mount {
-                            source: "/srv",
-                            destination: "/data",
-                            mode: "ro",
-                            writable: false,
-                            propagation: "rprivate",
-                        },
-                    ],
-                ),
-                labels: Some(
-                    [
-                        (
-                            "tier",
-                            "front",
-                        ),
-                    ],
-                ),
-                ip: Some(
-                    "172.17.0.2",
-                ),
-                pod_name: None,
-                pod_namespace: None,
-                pod_uid: None,
-                pod_labels: None,
-                pod_ip: Some(
-                    "",
-                ),
-                sandbox_id: Some(
-                    "",
-                ),
-            },
-        )
-    "#]],
+            Some(
+                Container {
+                    id: "3ad7b26ded6d",
+                    full_id: "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e",
+                    engine: "docker",
+                    name: Some(
+                        "web",
+                    ),
+                    image: Some(
+                        "registry:5000/shop/web:v2",
+                    ),
+                    image_id: Some(
+                        "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
+                    ),
+                    image_repository: Some(
+                        "registry:5000/shop/web",
+                    ),
+                    image_tag: Some(
+                        "v2",
+                    ),
+                    image_digest: Some(
+                        "sha256:77",
+                    ),
+                    privileged: Some(
+                        true,
+                    ),
+                    host_network: Some(
+                        true,
+                    ),
+                    host_pid: Some(
+                        false,
+                    ),
+                    host_ipc: Some(
+                        false,
+                    ),
+                    mounts: Some(
+                        [
+                            Mount {
+                                source: "/srv",
+                                destination: "/data",
+                                mode: "ro",
+                                writable: false,
+                                propagation: "rprivate",
+                            },
+                        ],
+                    ),
+                    labels: Some(
+                        [
+                            (
+                                "tier",
+                                "front",
+                            ),
+                        ],
+                    ),
+                    ip: Some(
+                        "172.17.0.2",
+                    ),
+                    pod_name: None,
+                    pod_namespace: None,
+                    pod_uid: None,
+                    pod_labels: None,
+                    pod_ip: Some(
+                        "",
+                    ),
+                    sandbox_id: Some(
+                        "",
+                    ),
+                    pod_objects: [],
+                },
+            )
+        "#]],
     );
     assert_eq!(counts, LookupCounts { requests: 1, found: 1, ..LookupCounts::default() });
 }
@@ -403,97 +404,98 @@ fn cri_provides_container_and_pod_metadata() {
         "containerd",
         only(Engine::Cri, &path),
         expect![[r#"
-        Some(
-            Container {
-                id: "3ad7b26ded6d",
-                full_id: "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e",
-                engine: "containerd",
-                name: Some(
-                    "web",
-                ),
-                image: Some(
-                    "docker.io/library/nginx:1.27",
-                ),
-                image_id: Some(
-                    "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
-                ),
-                image_repository: Some(
-                    "docker.io/library/nginx",
-                ),
-                image_tag: Some(
-                    "1.27",
-                ),
-                image_digest: Some(
-                    "sha256:99",
-                ),
-                privileged: Some(
-                    true,
-                ),
-                host_network: Some(
-                    false,
-                ),
-                host_pid: Some(
-                    false,
-                ),
-                host_ipc: Some(
-                    true,
-                ),
-                mounts: Some(
-                    [
-                        Mount {
-                            source: "/srv",
-                            destination: "/data",
-                            mode: "",
-                            writable: true,
-                            propagation: "rshared",
-                        },
-                    ],
-                ),
-                labels: Some(
-                    [
-                        (
-                            "io.kubernetes.pod.name",
-                            "web-0",
-                        ),
-                        (
-                            "io.kubernetes.pod.namespace",
-                            "shop",
-                        ),
-                        (
-                            "io.kubernetes.pod.uid",
-                            "u-1",
-                        ),
-                    ],
-                ),
-                ip: Some(
-                    "10.1.2.3",
-                ),
-                pod_name: Some(
-                    "web-0",
-                ),
-                pod_namespace: Some(
-                    "shop",
-                ),
-                pod_uid: Some(
-                    "u-1",
-                ),
-                pod_labels: Some(
-                    [
-                        (
-                            "app",
-                            "shop",
-                        ),
-                    ],
-                ),
-                pod_ip: Some(
-                    "10.1.2.3",
-                ),
-                sandbox_id: Some(
-                    "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
-                ),
-            },
-        )
-    "#]],
+            Some(
+                Container {
+                    id: "3ad7b26ded6d",
+                    full_id: "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e",
+                    engine: "containerd",
+                    name: Some(
+                        "web",
+                    ),
+                    image: Some(
+                        "docker.io/library/nginx:1.27",
+                    ),
+                    image_id: Some(
+                        "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
+                    ),
+                    image_repository: Some(
+                        "docker.io/library/nginx",
+                    ),
+                    image_tag: Some(
+                        "1.27",
+                    ),
+                    image_digest: Some(
+                        "sha256:99",
+                    ),
+                    privileged: Some(
+                        true,
+                    ),
+                    host_network: Some(
+                        false,
+                    ),
+                    host_pid: Some(
+                        false,
+                    ),
+                    host_ipc: Some(
+                        true,
+                    ),
+                    mounts: Some(
+                        [
+                            Mount {
+                                source: "/srv",
+                                destination: "/data",
+                                mode: "",
+                                writable: true,
+                                propagation: "rshared",
+                            },
+                        ],
+                    ),
+                    labels: Some(
+                        [
+                            (
+                                "io.kubernetes.pod.name",
+                                "web-0",
+                            ),
+                            (
+                                "io.kubernetes.pod.namespace",
+                                "shop",
+                            ),
+                            (
+                                "io.kubernetes.pod.uid",
+                                "u-1",
+                            ),
+                        ],
+                    ),
+                    ip: Some(
+                        "10.1.2.3",
+                    ),
+                    pod_name: Some(
+                        "web-0",
+                    ),
+                    pod_namespace: Some(
+                        "shop",
+                    ),
+                    pod_uid: Some(
+                        "u-1",
+                    ),
+                    pod_labels: Some(
+                        [
+                            (
+                                "app",
+                                "shop",
+                            ),
+                        ],
+                    ),
+                    pod_ip: Some(
+                        "10.1.2.3",
+                    ),
+                    sandbox_id: Some(
+                        "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5",
+                    ),
+                    pod_objects: [],
+                },
+            )
+        "#]],
     );
     assert_eq!(counts, LookupCounts { requests: 1, found: 1, ..LookupCounts::default() });
     let called = fake.0.lock().unwrap().clone();

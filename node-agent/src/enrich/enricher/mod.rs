@@ -8,6 +8,7 @@ mod state_update;
 
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
     Container, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process, SyscallInterface, Trust,
@@ -50,6 +51,8 @@ pub struct Options {
     pub host_state: Option<Arc<OnDemandState>>,
     /// Knows the users and groups that are not in the files of the host; `None` during a replay.
     pub name_service: Option<&'static NameService>,
+    /// The parent of the agent's workers. They open files for the agent, so each of their opens would cause further ones.
+    pub supervisor_pid: Option<u32>,
 }
 
 impl Options {
@@ -66,7 +69,13 @@ impl Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { process_tree: None, event_kinds: KindSet::all(), host_state: None, name_service: None }
+        Self {
+            process_tree: None,
+            event_kinds: KindSet::all(),
+            host_state: None,
+            name_service: None,
+            supervisor_pid: None,
+        }
     }
 }
 
@@ -83,6 +92,8 @@ pub struct Enricher {
     boot_offset_ns: u64,
     host_checked_ns: u64,
     budget: LookupBudget,
+    /// For changes of the user at which the accounts of a container are read.
+    user_changes: LookupBudget,
     resync: Resync,
     /// Whether a rule reads host state during evaluation.
     reads_host_state: bool,
@@ -107,18 +118,19 @@ impl Enricher {
             boot_offset_ns: snapshot.boot_offset_ns,
             host_checked_ns: 0,
             budget: LookupBudget::default(),
+            user_changes: LookupBudget::default(),
             resync: Resync::default(),
             reads_host_state: false,
             resolves_paths: true,
             event_times: None,
             counters: Counters::default(),
         };
+        // Parents first, because a process inherits its scope and can inherit its container.
+        let mut remaining: FxHashMap<u32, _> =
+            snapshot.processes.iter().map(|process| (process.pid, process)).collect();
         for process in &snapshot.processes {
-            enricher.add_scanned(process, 0);
-        }
-        enricher.processes.link_children();
-        if let Some(root) = enricher.options.process_tree {
-            enricher.processes.add_to_scope(root);
+            let family = std::iter::successors(remaining.remove(&process.pid), |it| remaining.remove(&it.parent_pid));
+            Vec::from_iter(family).into_iter().rev().for_each(|process| enricher.add_scanned(process, 0));
         }
         enricher
     }
@@ -195,6 +207,12 @@ impl Enricher {
         self.apply_containers(updated);
     }
 
+    /// Requests missing metadata again, and takes over the changes of pods. Must be called once per second.
+    pub fn renew_containers(&mut self) {
+        let updated = self.containers.renew(self.host.as_mut());
+        self.apply_containers(updated);
+    }
+
     fn apply_containers(&mut self, updated: Vec<Arc<Container>>) {
         for container in updated {
             self.processes.update_container(&container);
@@ -214,11 +232,13 @@ impl Enricher {
             return None;
         }
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
+        let timeouts = self.host.timeouts();
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
         let mut event = self.build_event(id, kernel_event);
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
+            event.context.is_incomplete = self.host.timeouts() > timeouts;
         }
         if let KernelEventData::Exit(exit) = &kernel_event.data
             && exit.last_thread
@@ -261,6 +281,10 @@ impl Enricher {
             return None;
         }
         let process = self.process_of(id, kernel_event);
+        let is_worker = self.options.supervisor_pid.is_some_and(|pid| i64::from(pid) == process.parent_pid);
+        if is_worker && matches!(kernel_event.data, KernelEventData::Open(_)) {
+            return None;
+        }
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
         let built = self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?;
@@ -295,7 +319,7 @@ impl Enricher {
         self.event_times = Some((first, time));
         let host_state = self.options.host_state.as_ref().filter(|_| self.reads_host_state);
         let host = host_state.map(|state| state.clone() as Arc<dyn HostState>);
-        EventContext { first, previous, host }
+        EventContext { first, previous, host, is_incomplete: false }
     }
 
     fn is_in_scope(&self, id: ProcessInstance) -> bool {

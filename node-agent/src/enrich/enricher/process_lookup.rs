@@ -17,7 +17,8 @@ use crate::enrich::process::process_attributes::{self, AccountNames};
 pub(super) enum Lookup {
     Found,
     Exited,
-    RateLimited,
+    /// Over the rate limit, or timed out.
+    Unanswered,
 }
 
 impl Enricher {
@@ -79,10 +80,12 @@ impl Enricher {
     pub(super) fn look_up(&mut self, id: ProcessInstance, now_ns: u64) -> Lookup {
         if !self.budget.try_take(now_ns) {
             self.counters.lookups_rate_limited += 1;
-            return Lookup::RateLimited;
+            return Lookup::Unanswered;
         }
         self.counters.lookups += 1;
+        let timeouts = self.host.timeouts();
         match self.host.process(id.pid) {
+            None if self.host.timeouts() > timeouts => Lookup::Unanswered,
             Some(found) if id.start_ticks == 0 || found.start_ticks == id.start_ticks => {
                 self.add_scanned(&found, now_ns);
                 Lookup::Found

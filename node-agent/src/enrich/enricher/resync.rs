@@ -145,7 +145,10 @@ impl Enricher {
                     && (other_program || process.start_ticks >= execs_missing_from)
             }
         };
-        running.processes.iter().filter(needs_lookup).map(id_of).collect()
+        let mut candidates: Vec<_> = running.processes.iter().filter(needs_lookup).map(id_of).collect();
+        // Parents first.
+        candidates.sort_by_key(|id| id.start_ticks);
+        candidates.into()
     }
 
     fn look_up_next(&mut self) {

@@ -20,7 +20,7 @@ impl Enricher {
         match &kernel_event.data {
             KernelEventData::Exec(exec) if exec.result >= 0 => return self.execute(id, exec, kernel_event),
             KernelEventData::Scalar(Scalar { task: Some(task), result: 0.., .. }) => {
-                return self.update_identity(id, task);
+                return self.update_identity(id, task, kernel_event.boot_ns);
             }
             KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
@@ -120,6 +120,7 @@ impl Enricher {
         process.container = container;
         process_attributes::set_name(&mut process, &task.name);
         process.exited_ancestors = Arc::default();
+        process.exec_count = 0;
         let privileges = self.processes.privileges(creator);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
@@ -148,10 +149,13 @@ impl Enricher {
 
     /// Updates credentials, namespaces and IDs. The command name stays the same, because Falco does not update it
     /// either.
-    fn update_identity(&mut self, id: ProcessInstance, task: &TaskIdentity) {
+    fn update_identity(&mut self, id: ProcessInstance, task: &TaskIdentity, now_ns: u64) {
         let Some(process) = self.processes.get(id) else { return };
         let container = process.container.clone();
-        let scope = self.containers.account_scope(container.as_ref(), task.namespaces[1], None);
+        // A runtime changes the user some time before it executes the program, which may then exit at once.
+        let reads_files = container.is_some() && process.user.id != task.uid && self.user_changes.try_take(now_ns);
+        let scope =
+            self.containers.account_scope(container.as_ref(), task.namespaces[1], reads_files.then_some(id.pid));
         let names = self.names_of(task, &scope);
         let boot_offset_ns = self.boot_offset_ns;
         let privileges = self.processes.privileges(id);

@@ -7,8 +7,11 @@
 pub(super) mod recording;
 mod scope_filter;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
+use tiercel_detection::event::KubernetesObject;
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, LookupCounts, RuntimeContainer};
 use crate::host_files::NamedFile;
@@ -81,7 +84,7 @@ pub struct ScannedProcess {
 }
 
 /// An entry in the list of running processes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningProcess {
     /// Host process ID.
     pub pid: u32,
@@ -137,6 +140,11 @@ pub trait Host: Send + std::fmt::Debug {
     /// Returns a process for which no exec or fork event was captured.
     fn process(&mut self, pid: u32) -> Option<ScannedProcess>;
 
+    /// Returns the number of queries so far that returned nothing because they timed out.
+    fn timeouts(&self) -> u64 {
+        0
+    }
+
     /// Sets whether [`Host::process`] reads the environment. Returns whether this has changed.
     fn set_environment_use(&mut self, _is_used: bool) -> bool {
         false
@@ -157,6 +165,17 @@ pub trait Host: Send + std::fmt::Debug {
     /// Requests the metadata of a container from the runtimes, by its full ID and engine. Returns whether there will be
     /// an update.
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool;
+
+    /// Requests the metadata again: it is missing, or it `is_known` and the request shows whether the runtime responds.
+    /// Returns whether there will be an update.
+    fn repeat_request(&mut self, _id: &Text, _engine: &Text, _is_known: bool) -> bool {
+        false
+    }
+
+    /// Returns a pod of this node, its namespace and its owners; `None` during a replay.
+    fn pod_objects(&self, _uid: &str) -> Option<Arc<[KubernetesObject]>> {
+        None
+    }
 
     /// Returns the container metadata received since the previous call.
     fn container_updates(&mut self) -> Vec<ContainerUpdate>;

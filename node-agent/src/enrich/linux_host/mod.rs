@@ -1,17 +1,20 @@
 //! The host on which the agent runs: reads `/proc`, `/etc` and the state files of container runtimes.
+//!
+//! Each read that can block is a [`Lookup`].
 
-mod resolve;
-mod scan;
+pub(super) mod accounts;
+pub(super) mod resolve;
+pub(super) mod scan;
 
-use std::fs;
-use std::io::{self, Read};
-use std::path::Path;
-use std::time::SystemTime;
+use std::io;
+use std::sync::Arc;
 
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
+use tiercel_detection::event::KubernetesObject;
 
-use super::accounts::files::{AccountId, parse_group, parse_passwd};
+use super::accounts::files::AccountId;
 use super::host::{AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot};
 use super::lookup::LookupBudget;
 use super::name_service::NameService;
@@ -19,26 +22,20 @@ use super::process::ticks_of;
 use crate::capture::ProcessIter;
 use crate::clock::{boot_ns, now};
 use crate::containers::{self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer};
-use crate::host_files::{NamedFile, host_namespaces, host_path, host_proc, host_root_of, named_files_with_volumes};
+use crate::helper::{self, Lookup, NAMED_FILES};
+use crate::host_files::{NamedFile, host_namespaces, mount_namespace, own_host_pid};
 
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
 const CLOCK_STEP_NS_MIN: u64 = 1_000_000;
 
-/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user directories are served by
-/// NSS.
-const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
-
-/// The same limit for containers, which control the content of these files.
-const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
-
-/// Parsing this much of these files counts as one lookup, so that a container cannot keep detection busy with them. The
-/// files of usual images are smaller, and always parsed.
-const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
+pub(super) const CONTAINER: Lookup<ContainerCandidate, Option<RuntimeContainer>> =
+    Lookup { name: "container_state", run: |candidate| containers::find(&candidate) };
 
 /// The running host.
 #[derive(Debug, Default)]
 pub struct LinuxHost {
-    accounts_changed: Option<[SystemTime; 2]>,
+    accounts_version: Option<accounts::Version>,
+    timeouts: u64,
     boot_offset_ns: u64,
     without_environments: bool,
     runtimes: Option<Lookups>,
@@ -70,28 +67,58 @@ impl LinuxHost {
     }
 
     /// Returns the name of a user of the host, without waiting for the name service.
-    pub fn user_name(&self, uid: u32) -> Option<Text> {
-        let local = host_accounts().and_then(|accounts| accounts.users.into_iter().find(|user| user.id == uid));
+    pub fn user_name(&mut self, uid: u32) -> Option<Text> {
+        let local =
+            self.host_accounts(None).and_then(|accounts| accounts.users.into_iter().find(|user| user.id == uid));
         local.map(|user| user.name).or_else(|| Some(NameService::get()?.find(AccountId::User(uid))?.name.clone()))
     }
 
     /// Reads all processes, users and groups. Fails if `/proc` is not readable.
     pub fn snapshot(&mut self) -> io::Result<Snapshot> {
         self.boot_offset_ns = boot_offset_ns();
-        self.accounts_changed = accounts_changed();
+        let mut processes = Vec::new();
+        for pid in scan::pids()? {
+            helper::reset_budget();
+            processes.extend(self.process(pid));
+        }
+        scan::fill_namespace_starts(&mut processes);
         Ok(Snapshot {
             hostname: nix::unistd::gethostname()?.to_string_lossy().into_owned(),
             boot_offset_ns: self.boot_offset_ns,
             namespaces: host_namespaces(),
-            accounts: host_accounts().unwrap_or_default(),
-            processes: scan::all(!self.without_environments)?,
+            accounts: self.host_accounts(None).unwrap_or_default(),
+            processes,
         })
+    }
+
+    /// Returns the users and groups, unless they have the known version.
+    fn host_accounts(&mut self, known: Option<accounts::Version>) -> Option<AccountTables> {
+        let (version, files) = self.look_up(&accounts::OF_HOST, 0, known)??;
+        self.accounts_version = Some(version);
+        Some(files.parse())
+    }
+
+    fn look_up<Q: Serialize, A: DeserializeOwned>(
+        &mut self,
+        lookup: &Lookup<Q, A>,
+        subject: u32,
+        request: Q,
+    ) -> Option<A> {
+        let answer = lookup.call(subject, request);
+        self.timeouts += u64::from(answer.is_none());
+        answer
     }
 }
 
 impl Host for LinuxHost {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
-        scan::one(pid, !self.without_environments)
+        let request = (pid, !self.without_environments);
+        // Self-protection would report a worker that reads the memory of the agent.
+        if pid == own_host_pid() { (scan::PROCESS.run)(request) } else { self.look_up(&scan::PROCESS, pid, request)? }
+    }
+
+    fn timeouts(&self) -> u64 {
+        self.timeouts
     }
 
     fn set_environment_use(&mut self, is_used: bool) -> bool {
@@ -106,21 +133,35 @@ impl Host for LinuxHost {
         });
         let processes = match listed {
             Some(listed) => listed.into_iter().map(running).collect(),
-            None => scan::running().ok()?,
+            // A process that is missing would count as exited.
+            None => {
+                let answers: Option<Vec<_>> =
+                    scan::pids().ok()?.map(|pid| self.look_up(&scan::BRIEF, pid, pid)).collect();
+                answers?.into_iter().flatten().collect()
+            }
         };
         Some(RunningProcesses { from_ns, until_ns: boot_ns(), processes })
     }
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
-        container_accounts(&host_proc().join(format!("{pid}/root")), &mut self.account_lookups, boot_ns())
+        let files = self.look_up(&accounts::OF_CONTAINER, mount_namespace(pid), pid)??;
+        files.parse_within(&mut self.account_lookups, boot_ns())
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
-        containers::find(candidate)
+        self.look_up(&CONTAINER, 0, candidate.clone())?
     }
 
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool {
         self.runtimes.as_ref().is_some_and(|runtimes| runtimes.request(id, engine))
+    }
+
+    fn repeat_request(&mut self, id: &Text, engine: &Text, is_known: bool) -> bool {
+        self.runtimes.as_ref().is_some_and(|runtimes| runtimes.repeat(id, engine, is_known))
+    }
+
+    fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
+        self.runtimes.as_ref()?.pod_objects(uid)
     }
 
     fn lookup_counts(&self) -> LookupCounts {
@@ -132,19 +173,18 @@ impl Host for LinuxHost {
     }
 
     fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
-        named_files_with_volumes(paths)
+        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true)).unwrap_or_default()
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
-        self::resolve::resolve(pids, path)
+        let (pid, found) = resolve::in_cache(pids, path)?;
+        found.or_else(|| self.look_up(&resolve::RESOLVE, mount_namespace(pid), (pid, path.to_owned()))?)
     }
 
     fn host_change(&mut self) -> Option<HostChange> {
         let offset_ns = boot_offset_ns();
         let stepped = offset_ns.abs_diff(self.boot_offset_ns) >= CLOCK_STEP_NS_MIN;
-        let changed = accounts_changed();
-        let accounts = if changed == self.accounts_changed { None } else { host_accounts() };
-        self.accounts_changed = changed;
+        let accounts = self.host_accounts(self.accounts_version);
         if !stepped && accounts.is_none() {
             return None;
         }
@@ -166,77 +206,13 @@ fn boot_offset_ns() -> u64 {
     now().0.saturating_sub(boot_ns())
 }
 
-fn accounts_changed() -> Option<[SystemTime; 2]> {
-    let changed = |path| fs::metadata(host_path(Path::new(path))).and_then(|metadata| metadata.modified()).ok();
-    Some([changed("/etc/passwd")?, changed("/etc/group")?])
-}
-
-fn host_accounts() -> Option<AccountTables> {
-    read_accounts(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX).as_ref().map(parse_accounts)
-}
-
-fn container_accounts(root: &Path, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
-    let files = read_accounts(root, CONTAINER_ACCOUNT_BYTES_MAX)?;
-    let lookups = files.iter().map(Vec::len).sum::<usize>() / ACCOUNT_BYTES_PER_LOOKUP;
-    (0..lookups).all(|_| budget.try_take(now_ns)).then(|| parse_accounts(&files))
-}
-
-fn parse_accounts(files: &[Vec<u8>; 2]) -> AccountTables {
-    let [passwd, group] = files.each_ref().map(|bytes| String::from_utf8_lossy(bytes));
-    AccountTables { users: parse_passwd(&passwd), groups: parse_group(&group) }
-}
-
-/// Returns the content of `/etc/passwd` and `/etc/group`.
-fn read_accounts(root: &Path, bytes_max: u64) -> Option<[Vec<u8>; 2]> {
-    let root = fs::File::open(root).ok()?;
-    let passwd = read_in_root(&root, "etc/passwd", bytes_max)?;
-    let group = read_in_root(&root, "etc/group", bytes_max).unwrap_or_default();
-    Some([passwd, group])
-}
-
-/// A container controls the content of this directory. So links are resolved within its root, only regular files are
-/// read, and the size is limited.
-fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
-    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
-    let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
-    let file = fs::File::from(file);
-    if !file.metadata().ok()?.is_file() {
-        return None;
-    }
-    let mut bytes = Vec::new();
-    file.take(bytes_max).read_to_end(&mut bytes).ok()?;
-    Some(bytes)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::MetadataExt;
+    use std::path::Path;
 
     use super::*;
-
-    #[test]
-    fn links_are_resolved_within_the_root() {
-        let root = tempfile::tempdir().unwrap();
-        let etc = root.path().join("etc");
-        fs::create_dir(&etc).unwrap();
-        fs::create_dir(root.path().join("data")).unwrap();
-        fs::write(root.path().join("data/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
-        std::os::unix::fs::symlink("/data/passwd", etc.join("passwd")).unwrap();
-        std::os::unix::fs::symlink("/etc/hostname", etc.join("group")).unwrap();
-        let accounts = container_accounts(root.path(), &mut LookupBudget::default(), 0).unwrap();
-        assert_eq!(accounts.users.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["app"]);
-        assert_eq!(accounts.groups, []);
-    }
-
-    #[test]
-    fn only_large_account_files_are_rate_limited() {
-        let (root, mut budget) = (tempfile::tempdir().unwrap(), LookupBudget::default());
-        fs::create_dir(root.path().join("etc")).unwrap();
-        for (lines, expected) in [(20_000, 6), (100, 50)] {
-            fs::write(root.path().join("etc/passwd"), "a:x:7:7::/:\n".repeat(lines)).unwrap();
-            assert_eq!((0..50).filter_map(|_| container_accounts(root.path(), &mut budget, 0)).count(), expected);
-        }
-    }
 
     #[test]
     fn only_regular_files_have_an_identity() {

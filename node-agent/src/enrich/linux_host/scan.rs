@@ -2,17 +2,18 @@
 
 use std::fs;
 use std::io::Read as _;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use procfs::process::{Stat, Status};
 use procfs::{FromRead, ProcessCGroups};
 use rustc_hash::FxHashMap;
+use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, StatxTimestamp, statx};
 use tiercel_alert::Text;
 
 use crate::enrich::host::{RunningProcess, ScannedProcess};
 use crate::enrich::process::ticks_to_boot_ns;
+use crate::helper::Lookup;
 use crate::host_files::{host_proc, namespaces};
 
 /// Limit for reading a file in `/proc`. A process controls the length of its command line, which may be gigabytes.
@@ -26,6 +27,9 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// `PF_KTHREAD` in the flags of a task.
 const KERNEL_THREAD: u32 = 0x0020_0000;
+
+/// `PF_FORKNOEXEC`
+const FORKED_WITHOUT_EXEC: u32 = 0x40;
 
 /// Controllers of cgroup v1 in the kernel's order. If a task is in the root of v2, the first controller in which it is
 /// not in the root determines its cgroup.
@@ -46,46 +50,48 @@ const CONTROLLERS: [&str; 14] = [
     "misc",
 ];
 
-/// Reads all processes except kernel threads. Environment variables need more memory than all other attributes, so they
-/// are read only if required.
-pub(super) fn all(environments: bool) -> std::io::Result<Vec<ScannedProcess>> {
-    let mut processes: Vec<_> = pids()?.filter_map(|pid| one(pid, environments)).collect();
-    fill_namespace_starts(&mut processes);
-    Ok(processes)
+/// From a process, and whether to read its environment, to its attributes. Environment variables need more memory than all
+/// others, so they are read only if required.
+pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> =
+    Lookup { name: "process", run: |(pid, environment)| one(pid, environment) };
+
+/// From a process to its entry in the list of running processes; `None` for kernel threads and zombies.
+pub(in crate::enrich) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup { name: "process_list", run: brief };
+
+/// Returns whether a process has executed a program since its fork; `None` if it has exited.
+pub(super) fn has_executed(pid: u32) -> Option<bool> {
+    Some(ProcDirectory::of(pid).stat()?.flags & FORKED_WITHOUT_EXEC == 0)
 }
 
-/// Lists all processes except kernel threads and zombies.
-pub(super) fn running() -> std::io::Result<Vec<RunningProcess>> {
-    Ok(pids()?.filter_map(brief).collect())
-}
-
-fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
+pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
     Ok(fs::read_dir(host_proc())?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
 }
 
 fn brief(pid: u32) -> Option<RunningProcess> {
-    let proc = ProcDirectory(host_proc().join(pid.to_string()));
-    let stat = Stat::from_read(proc.text("stat")?.as_bytes()).ok()?;
+    let proc = ProcDirectory::of(pid);
+    let stat = proc.stat()?;
     // The main thread may have exited before the other threads.
     let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
     if has_exited || stat.flags & KERNEL_THREAD != 0 {
         return None;
     }
-    let exe_inode = fs::metadata(proc.0.join("exe")).map_or(0, |metadata| metadata.ino());
+    let exe_inode = proc.executable().map_or(0, |status| status.stx_ino);
     Some(RunningProcess { pid, start_ticks: stat.starttime, parent_pid: number(stat.ppid), exe_inode })
 }
 
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
-pub(super) fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
-    let proc = ProcDirectory(host_proc().join(pid.to_string()));
-    let stat = Stat::from_read(proc.text("stat")?.as_bytes()).ok()?;
+fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
+    let stat = ProcDirectory::of(pid).stat()?;
+    // If the main thread has exited, only the others have memory, files and namespaces.
+    let thread = if stat.state == 'Z' { other_thread(pid)? } else { pid };
+    let proc = ProcDirectory::of(thread);
     let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
     let arguments = split_zero_terminated(&proc.bytes("cmdline").unwrap_or_default(), ARGUMENT_BYTES_MAX);
     let exe = proc.link("exe");
     if arguments.is_empty() && exe.is_none() {
         return None;
     }
-    let namespaces = namespaces(pid);
+    let namespaces = namespaces(thread);
     let environment = if environment { proc.bytes("environ").unwrap_or_default() } else { Vec::new() };
     let innermost = |ids: &Option<Vec<i32>>| ids.as_ref().and_then(|ids| ids.last()).map_or(0, |id| number(*id));
     let mut process = ScannedProcess {
@@ -114,9 +120,27 @@ pub(super) fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
     Some(process)
 }
 
+fn other_thread(pid: u32) -> Option<u32> {
+    let threads = fs::read_dir(host_proc().join(format!("{pid}/task"))).ok()?;
+    threads.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).find(|thread| *thread != pid)
+}
+
 struct ProcDirectory(PathBuf);
 
 impl ProcDirectory {
+    fn of(task: u32) -> Self {
+        Self(host_proc().join(task.to_string()))
+    }
+
+    fn stat(&self) -> Option<Stat> {
+        Stat::from_read(self.text("stat")?.as_bytes()).ok()
+    }
+
+    /// Does not ask the server of a network file system.
+    fn executable(&self) -> Option<Statx> {
+        statx(CWD, self.0.join("exe"), AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS).ok()
+    }
+
     fn bytes(&self, file: &str) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         fs::File::open(self.0.join(file)).ok()?.take(PROC_FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -136,18 +160,18 @@ impl ProcDirectory {
 }
 
 fn fill_executable(process: &mut ScannedProcess, proc: &ProcDirectory) {
-    let Ok(metadata) = fs::metadata(proc.0.join("exe")) else { return };
-    process.exe_inode = metadata.ino();
-    process.exe_changed_ns = nanoseconds(metadata.ctime(), metadata.ctime_nsec());
-    process.exe_modified_ns = nanoseconds(metadata.mtime(), metadata.mtime_nsec());
-    process.exe_writable = may_write(&metadata, process.uid, process.gid);
+    let Some(status) = proc.executable() else { return };
+    process.exe_inode = status.stx_ino;
+    process.exe_changed_ns = nanoseconds(status.stx_ctime);
+    process.exe_modified_ns = nanoseconds(status.stx_mtime);
+    process.exe_writable = may_write(&status, process.uid, process.gid);
 }
 
 /// Returns whether the permission bits allow the user to write. Root is always allowed to.
-fn may_write(metadata: &fs::Metadata, uid: u32, gid: u32) -> bool {
-    const WRITE: u32 = 0o2;
-    let mode = metadata.mode();
-    match (uid, metadata.uid() == uid, metadata.gid() == gid) {
+fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
+    const WRITE: u16 = 0o2;
+    let mode = status.stx_mode;
+    match (uid, status.stx_uid == uid, status.stx_gid == gid) {
         (0, ..) => true,
         (_, true, _) => mode >> 6 & WRITE != 0,
         (_, false, true) => mode >> 3 & WRITE != 0,
@@ -180,7 +204,7 @@ fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
 }
 
 /// The start of a PID namespace is the start time of its process with ID 1.
-fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
+pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
     let starts: FxHashMap<u32, u64> = processes
         .iter()
         .filter(|process| process.virtual_pid == 1)
@@ -195,18 +219,20 @@ fn number(id: i32) -> u32 {
     u32::try_from(id).unwrap_or(0)
 }
 
-fn nanoseconds(seconds: i64, rest: i64) -> u64 {
-    u64::try_from(seconds.saturating_mul(1_000_000_000).saturating_add(rest)).unwrap_or(0)
+fn nanoseconds(time: StatxTimestamp) -> u64 {
+    u64::try_from(time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.into())).unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
 
     #[test]
     fn own_process_is_found() {
         let pid = std::process::id();
-        let processes = all(true).unwrap();
+        let processes: Vec<_> = pids().unwrap().filter_map(|pid| one(pid, true)).collect();
         let own = processes.iter().find(|process| process.pid == pid).expect("the test process is in /proc");
         let exe = std::env::current_exe().unwrap();
         assert_eq!(*own.exe_path, *exe.to_str().unwrap());

@@ -15,7 +15,21 @@ use tiercel_alert::Text;
 use tiercel_detection::event::{Event, FdKind, HostState, Resources};
 
 use super::process::ticks_of;
+use crate::helper::Lookup;
 use names::HostNames;
+
+/// The ID of a process, and its start in nanoseconds since boot.
+type Instance = (u32, u64);
+
+/// The second number is a thread.
+pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> =
+    Lookup { name: "resources", run: |(process, thread)| resources::read(&directory_of(process)?, thread) };
+pub(super) const FD_COUNT: Lookup<Instance, Option<u64>> =
+    Lookup { name: "descriptor_count", run: |process| descriptors::count(&directory_of(process)?) };
+pub(super) const FD_KINDS: Lookup<Instance, Option<Vec<FdKind>>> =
+    Lookup { name: "descriptor_types", run: |process| descriptors::kinds(&directory_of(process)?) };
+pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> =
+    Lookup { name: "descriptor", run: |(process, number)| descriptors::one(&directory_of(process)?, number) };
 
 /// Reads host state when a rule needs it. The resources of a process are cached until the next event, because rules and
 /// outputs often read several of them.
@@ -40,21 +54,21 @@ impl HostState for OnDemandState {
         {
             return resources;
         }
-        let found = directory_of(event).and_then(|proc| resources::read(&proc, event));
+        let found = RESOURCES.call(event.process.key.pid, (instance(event), event.thread_id)).flatten();
         *latest = Some((event.number, found));
         found
     }
 
     fn fd_count(&self, event: &Event) -> Option<u64> {
-        descriptors::count(&directory_of(event)?)
+        FD_COUNT.call(event.process.key.pid, instance(event))?
     }
 
     fn fd_kinds(&self, event: &Event) -> Option<Vec<FdKind>> {
-        descriptors::kinds(&directory_of(event)?)
+        FD_KINDS.call(event.process.key.pid, instance(event))?
     }
 
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)> {
-        descriptors::one(&directory_of(event)?, number)
+        DESCRIPTOR.call(event.process.key.pid, (instance(event), number))?
     }
 
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
@@ -62,12 +76,15 @@ impl HostState for OnDemandState {
     }
 }
 
-/// Returns the directory of the event's process in `/proc`; `None` if it has exited.
-fn directory_of(event: &Event) -> Option<PathBuf> {
-    let key = event.process.key;
-    let directory = crate::host_files::host_proc().join(key.pid.to_string());
+fn instance(event: &Event) -> Instance {
+    (event.process.key.pid, event.process.key.started_boot_ns)
+}
+
+/// Returns the directory of a process in `/proc`; `None` if it has exited.
+fn directory_of((pid, started_boot_ns): Instance) -> Option<PathBuf> {
+    let directory = crate::host_files::host_proc().join(pid.to_string());
     let started = stat(&directory)?.starttime;
-    (key.started_boot_ns == 0 || started == ticks_of(key.started_boot_ns)).then_some(directory)
+    (started_boot_ns == 0 || started == ticks_of(started_boot_ns)).then_some(directory)
 }
 
 fn stat(directory: &std::path::Path) -> Option<Stat> {

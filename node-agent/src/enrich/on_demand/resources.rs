@@ -7,14 +7,14 @@ use std::path::Path;
 use crate::clock::boot_ns;
 use procfs::process::{LimitValue, Limits, Stat, Status};
 use procfs::{FromBufRead, FromRead};
-use tiercel_detection::event::{Event, Resources};
+use tiercel_detection::event::Resources;
 
 /// Reads the resource usage; `None` if the process has exited.
-pub(super) fn read(directory: &Path, event: &Event) -> Option<Resources> {
+pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
     let status = Status::from_read(File::open(directory.join("status")).ok()?).ok()?;
     let limits = File::open(directory.join("limits")).ok()?;
     let limits = Limits::from_buf_read(BufReader::new(limits)).ok()?;
-    let thread = super::stat(&directory.join("task").join(event.thread_id.to_string()))?;
+    let thread = super::stat(&directory.join("task").join(thread_id.to_string()))?;
     let memory = [status.vmsize, status.vmrss, status.vmswap];
     Some(Resources {
         threads: status.threads,

@@ -15,7 +15,8 @@ pub(super) fn memory_size(process: &Process) -> usize {
     let texts = [&process.exe, &process.exe_path, &process.arguments_text, &process.command_line, &process.cwd];
     let listed = |texts: &[Text]| texts.iter().map(|text| text.len() + LISTED_BYTES).sum::<usize>();
     let streams = process.descriptors.iter().flat_map(|descriptors| descriptors.standard.iter().flatten());
-    let own: usize = texts.into_iter().chain(streams.map(|(_, name)| name)).map(|text| text.len()).sum();
+    let own: usize =
+        texts.into_iter().chain(&process.script).chain(streams.map(|(_, name)| name)).map(|text| text.len()).sum();
     let exited = process.exited_ancestors.iter();
     let exited = exited.map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len());
     let exited: usize = exited.sum();

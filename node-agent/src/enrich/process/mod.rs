@@ -273,28 +273,6 @@ impl ProcessTable {
         }
     }
 
-    /// Links parents and children after processes were inserted in any order.
-    pub(super) fn link_children(&mut self) {
-        let links: Vec<_> = self.running.values().map(|entry| (entry.parent.pid, entry.id().pid)).collect();
-        for (parent, child) in links {
-            if let Some(entry) = self.running.get_mut(&parent) {
-                entry.children.insert(child);
-            }
-        }
-        self.generation += 1;
-    }
-
-    /// Adds a process and all of its descendants to the capture scope.
-    pub(super) fn add_to_scope(&mut self, root: u32) {
-        let mut pending = vec![root];
-        while let Some(pid) = pending.pop() {
-            if let Some(entry) = self.running.get_mut(&pid).filter(|entry| !entry.in_scope) {
-                entry.in_scope = true;
-                pending.extend(&entry.children);
-            }
-        }
-    }
-
     /// Marks a process as exited. `reaper` is the new parent of its children, as determined by the kernel.
     pub(super) fn exit(&mut self, id: ProcessInstance, reaper: u32, now_ns: u64) {
         if self.is_running(id) {

@@ -88,6 +88,7 @@ pub(crate) fn scanned(
     names.apply(&mut process);
     apply_arguments(&mut process, &found.arguments);
     set_name(&mut process, &found.name);
+    process.script = process.find_script("");
     process
 }
 
@@ -125,6 +126,8 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exe_deleted = exec.exe_links == 0;
     apply_arguments(process, &exec.arguments);
     set_name(process, &exec.task.name);
+    process.script = process.find_script(&exec.filename);
+    process.exec_count = process.exec_count.saturating_add(1);
 }
 
 /// Sets the command name, which has at most 15 bytes, and the command line, which starts with it.

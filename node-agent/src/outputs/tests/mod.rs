@@ -64,7 +64,7 @@ fn shell(folder: &Path, script: &str) {
 }
 
 fn tick(outputs: &mut Outputs) -> Vec<Alert> {
-    let context = OutputContext { hostname: "web-1".into(), time_zone: TimeZone::UTC, time_format: Default::default() };
+    let context = OutputContext::new("web-1".into(), TimeZone::UTC);
     outputs.tick(Instant::now(), &context)
 }
 

@@ -36,7 +36,7 @@ const INTERFACES: [(&str, Entry, SyscallInterface); 4] = [
 type Table = BTreeMap<usize, String>;
 
 pub(crate) fn context() -> OutputContext {
-    OutputContext { hostname: "node".into(), time_zone: jiff::tz::TimeZone::UTC, time_format: TimeFormat::Iso8601 }
+    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), jiff::tz::TimeZone::UTC) }
 }
 
 /// Runs a scenario and returns its enriched events.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use include_dir::{Dir, include_dir};
 use jiff::tz::TimeZone;
 use similar::TextDiff;
-use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleFile, RuleSet};
 use tiercel_proto::v1::Bundle;
 use tiercel_rest::RuleBundleAdded;
 
@@ -31,7 +31,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     if report.rules_enabled == 0 {
         return Err(vec!["no rule is enabled".to_owned()]);
     }
-    let context = OutputContext { hostname: "".into(), time_zone: TimeZone::UTC, time_format: TimeFormat::default() };
+    let context = OutputContext::new("".into(), TimeZone::UTC);
     let (examples, failures) = Engine::new(rules, context).check_examples();
     if !failures.is_empty() {
         return Err(failures.iter().map(ToString::to_string).collect());

@@ -58,7 +58,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
-  const monitored = rows.filter(({ agent }) => agent.state === "connected").length;
+  const monitored = rows.filter(({ agent, state }) => agent.state === "connected" && state !== "failed").length;
   const rate = eventRate(agents);
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
   const search = param("q");
@@ -268,6 +268,14 @@ function Details({ agent }: { agent: Agent }) {
       <dl class="facts">
         <dt>Alerts</dt>
         <dd>{count(agent.alerts)}</dd>
+        {agent.components.map(({ name, state, reason, since }) => (
+          <>
+            <dt>{visible(name)}</dt>
+            <dd title={since}>
+              {state} for {age(since)}: {visible(reason)}
+            </dd>
+          </>
+        ))}
         <dt>Missing hooks</dt>
         <dd>{agent.missing_hooks.join(", ") || "none"}</dd>
         <dt>BPF programs</dt>

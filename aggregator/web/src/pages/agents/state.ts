@@ -1,8 +1,11 @@
-/** State of an agent as the page shows it: one of seven, most urgent first. */
+/** State of an agent as the page shows it: one of nine, most urgent first. */
 import type { Agent } from "../../api/types";
+import { visible } from "../../format";
 
 export const STATES = [
   ["offline", "offline"],
+  ["failed", "failed"],
+  ["degraded", "degraded"],
   ["dropping", "dropping events"],
   ["missing-hook", "missing hook"],
   ["different", "different rules"],
@@ -15,10 +18,17 @@ export type AgentState = (typeof STATES)[number][0];
 
 export function stateOf(agent: Agent, version: string): AgentState {
   if (agent.state === "offline" || agent.state === "stopped") return agent.state;
+  if (hasFailed(agent)) return "failed";
+  if (agent.components.some(({ state }) => state === "degraded")) return "degraded";
   if (agent.dropped > 0) return "dropping";
   if (agent.missing_hooks.length > 0) return "missing-hook";
   if (agent.differences.length > 0) return "different";
   return agent.version === version ? "healthy" : "outdated";
+}
+
+/** Whether it misses events or cannot keep alerts. Missing hooks have a state of their own. */
+function hasFailed(agent: Agent): boolean {
+  return agent.components.some(({ name, state }) => state === "failed" && name !== "capture");
 }
 
 /** Returns the most frequent version. */
@@ -38,6 +48,9 @@ export function describe(agent: Agent, state: AgentState, version: string): stri
   switch (state) {
     case "offline":
       return "No heartbeat. Check the node and its network.";
+    case "failed":
+    case "degraded":
+      return visible(agent.components.map(({ name, reason }) => `${name}: ${reason}`).join("; "));
     case "dropping":
       return "The ring buffer was full. Raise capture.ring_buffer_size in agent.yaml.";
     case "missing-hook":

@@ -1,11 +1,10 @@
 //! Users and groups of the host that are not in its files: those of LDAP, SSSD, OS Login and other sources of NSS.
 //!
-//! A lookup can take seconds, so callers only read a cache. A thread fills it with the answers of a [`helper`] process.
+//! A lookup can take seconds, so callers only read a cache. A thread fills it with the answers of `getent`.
 //! Overflow policy: IDs above the limits stay without a name and are counted.
 
-pub mod helper;
+pub(in crate::enrich) mod getent;
 
-use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -15,14 +14,15 @@ use rustc_hash::FxHashMap;
 use tiercel_detection::event::User;
 use tracing::warn;
 
-use self::helper::Helper;
 use super::files::AccountId;
+use crate::helper::{Role, Worker};
 use crate::metrics::counter_with;
+use crate::status::report_problem;
 
 /// Cached IDs: more than the people who use one host, at about 200 bytes each.
 const ENTRIES_MAX: usize = 16_384;
 
-/// IDs that wait for the helper: those of all processes at the start.
+/// IDs that wait for an answer: those of all processes at the start.
 const REQUESTS_MAX: usize = 1_024;
 
 /// How long a name is used before it is requested again, as by nscd.
@@ -30,6 +30,9 @@ const FOUND_LIFETIME: Duration = Duration::from_mins(10);
 
 /// The same for an ID without a name.
 const MISSING_LIFETIME: Duration = Duration::from_secs(20);
+
+/// How often a failed lookup is repeated, to notice that the name service works again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 static INSTANCE: OnceLock<NameService> = OnceLock::new();
 
@@ -51,12 +54,12 @@ struct Entry {
 }
 
 impl NameService {
-    /// Starts the thread that uses the helper. A failure is logged: the agent then knows only the files of the host.
-    pub fn start(helper: io::Result<Helper>) {
+    /// Starts the thread. A failure is logged: the agent then knows only the files of the host.
+    pub fn start() {
         let (requests, requested) = sync_channel(REQUESTS_MAX);
         let service = INSTANCE.get_or_init(|| Self { entries: Mutex::default(), requests, pending: 0.into() });
         let thread = std::thread::Builder::new().name("name-service".to_owned());
-        if let Err(error) = helper.and_then(|helper| thread.spawn(move || service.run(helper, &requested))) {
+        if let Err(error) = thread.spawn(move || service.run(&requested)) {
             warn!(%error, "failed to start the name service: users that are not in /etc/passwd have no name");
         }
     }
@@ -101,13 +104,19 @@ impl NameService {
         self.pending.load(Ordering::Relaxed) > 0
     }
 
-    fn run(&self, mut helper: Helper, requested: &Receiver<AccountId>) {
-        let mut is_failing = false;
-        for id in requested {
-            let answer = helper.look_up(id);
-            if let (false, Err(error)) = (std::mem::replace(&mut is_failing, answer.is_err()), &answer) {
-                warn!(%error, ?id, "failed to look up a name that is not in the files of the host");
-            }
+    fn run(&self, requested: &Receiver<AccountId>) {
+        let mut worker = Worker::start(Role::Names);
+        let mut failed = None;
+        while let Some(id) = match failed {
+            Some(failed) => requested.recv_timeout(RETRY_INTERVAL).ok().or(Some(failed)),
+            None => requested.recv().ok(),
+        } {
+            let answer = getent::look_up(&mut worker, id);
+            failed = answer.is_err().then_some(id);
+            report_problem(
+                "name_service",
+                answer.as_ref().err().map(|error| format!("users can lack their names: {error}")),
+            );
             count(answer.as_ref().map_or("failed", |user| if user.is_some() { "found" } else { "unknown" }), 1);
             self.store(id, answer.ok().flatten());
         }

@@ -1,0 +1,155 @@
+//! Finds the script in the command line of a shell or an interpreter.
+
+use tiercel_alert::Text;
+
+use super::{FdKind, Process, path};
+
+/// The options of a family of interpreters that decide which argument is the script.
+struct Interpreter {
+    /// Without a version at the end.
+    names: &'static [&'static str],
+    /// Letters of the options that are followed by the program itself, or by the name of a module.
+    inline: &'static str,
+    /// Letters of the options whose value is the rest of the argument, or else the next one.
+    with_value: &'static str,
+    /// Letters of the options whose value can only be the rest of the argument.
+    with_rest: &'static str,
+}
+
+const SHELLS: &[&str] = &["sh", "bash", "rbash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish"];
+
+const INTERPRETERS: [Interpreter; 8] = [
+    Interpreter { names: SHELLS, inline: "c", with_value: "oO", with_rest: "" },
+    Interpreter { names: &["python", "pypy", "platform-python"], inline: "cm", with_value: "WX", with_rest: "" },
+    Interpreter { names: &["perl"], inline: "eE", with_value: "I", with_rest: "CDFMVdimx" },
+    Interpreter { names: &["ruby"], inline: "e", with_value: "CEIr", with_rest: "FWix" },
+    Interpreter { names: &["node", "nodejs"], inline: "ep", with_value: "Cr", with_rest: "" },
+    Interpreter { names: &["php", "php-cgi"], inline: "r", with_value: "cdz", with_rest: "" },
+    Interpreter { names: &["lua", "luajit", "Rscript"], inline: "e", with_value: "l", with_rest: "" },
+    Interpreter { names: &["tclsh", "expect"], inline: "c", with_value: "", with_rest: "" },
+];
+
+const LONG_INLINE: [&str; 5] = ["command", "eval", "help", "print", "version"];
+const LONG_WITH_VALUE: [&str; 5] = ["import", "init-file", "loader", "rcfile", "require"];
+const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
+
+impl Process {
+    /// Returns the absolute path of the script, right after an exec. `executed` is the path that was passed to that call, or
+    /// empty if it is unknown.
+    pub fn find_script(&self, executed: &str) -> Option<Text> {
+        // For `#!`, the kernel puts the interpreter and at most one option before the path. `env` only starts the next one.
+        let has_shebang = self.arguments.iter().take(2).any(|argument| **argument == *executed)
+            && !["", "env", file_name(executed)].contains(&file_name(&self.exe));
+        let given = if has_shebang && !executed.is_empty() { executed } else { self.script_argument()? };
+        if !STANDARD_INPUT.contains(&given) {
+            return Some(path::absolute(&self.cwd, given).into());
+        }
+        let (kind, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
+        let is_device =
+            name.starts_with("/dev/") && !name.starts_with("/dev/shm/") && !name.starts_with("/dev/mqueue/");
+        (matches!(kind, FdKind::File | FdKind::Memfd) && !is_device).then(|| name.clone())
+    }
+
+    /// Returns `-` for the standard input.
+    fn script_argument(&self) -> Option<&str> {
+        let mut arguments = self.arguments.iter().map(|argument| &**argument);
+        let name = match file_name(&self.exe) {
+            "busybox" | "toybox" => arguments.next()?,
+            name => name,
+        };
+        let interpreter = Interpreter::named(file_name(&self.exe_path)).or_else(|| Interpreter::named(name))?;
+        interpreter.script(arguments)
+    }
+}
+
+impl Interpreter {
+    fn named(program: &str) -> Option<&'static Self> {
+        let name = program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        INTERPRETERS.iter().find(|interpreter| interpreter.names.contains(&name))
+    }
+
+    fn script<'a>(&self, mut arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+        let is_shell = self.names == SHELLS;
+        while let Some(argument) = arguments.next() {
+            let letters = argument.strip_prefix('-').or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
+            let takes_next = match (argument.strip_prefix("--"), letters) {
+                (Some(""), _) => return arguments.next().or(Some("-")),
+                (_, Some("")) if is_shell => false,
+                (_, None | Some("")) => return Some(argument),
+                (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
+                (Some(long), _) => LONG_WITH_VALUE.contains(&long),
+                (None, Some(letters)) if is_shell && letters.contains('s') && !letters.contains('c') => break,
+                (None, Some(letters)) => {
+                    let is_special =
+                        |letter| [self.inline, self.with_value, self.with_rest].iter().any(|it| it.contains(letter));
+                    let rest = letters.trim_start_matches(|letter: char| !is_special(letter));
+                    if rest.starts_with(|letter| self.inline.contains(letter)) {
+                        return None;
+                    }
+                    rest.len() == 1 && self.with_value.contains(rest)
+                }
+            };
+            if takes_next {
+                arguments.next();
+            }
+        }
+        Some("-")
+    }
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::event::Descriptors;
+
+    /// Each is the executable, the path passed to exec, the command line, the standard input, and the script.
+    const CASES: &str = "
+        dash        ./s.sh      /bin/sh ./s.sh               -             /dev/shm/d/s.sh
+        gawk        ./a         /usr/bin/awk -f ./a          -             /dev/shm/d/a
+        env         ./s.py      /usr/bin/env python3 ./s.py  -             none
+        ls          /bin/ls     ls /bin/ls                   -             none
+        cat         /bin/cat    cat /dev/shm/d/s.sh          /dev/shm/x    none
+        bash        /bin/bash   bash -eo pipefail +x ../s    -             /dev/shm/s
+        bash        /bin/bash   bash --rcfile /a --login b   -             /dev/shm/d/b
+        bash        /bin/bash   bash -- -s                   -             /dev/shm/d/-s
+        bash        /bin/bash   bash - s                     -             /dev/shm/d/s
+        bash        /bin/bash   bash -lc cat /dev/shm/x      /dev/shm/x    none
+        bash        /tmp/link   harmless /dev/shm/x          -             /dev/shm/x
+        dash        /bin/sh     sh                           /dev/shm/x    /dev/shm/x
+        dash        /bin/sh     sh -es argument              /dev/shm/x    /dev/shm/x
+        dash        /bin/sh     sh                           /dev/null     none
+        busybox     /bin/sh     sh s                         -             /dev/shm/d/s
+        busybox     /bin/busybox busybox ash s               -             /dev/shm/d/s
+        busybox     /bin/busybox busybox cat s               -             none
+        python3.11  /bin/python3 python3 -u -W error -Xdev s -             /dev/shm/d/s
+        python3.11  /bin/python3 python3 -Im pip /dev/shm/x  -             none
+        python3.11  /bin/python3 python3 - /other            /dev/shm/x    /dev/shm/x
+        perl        /bin/perl   perl -MData::Dumper -I lib s -             /dev/shm/d/s
+        perl        /bin/perl   perl -i -pe s/a/b/ file      -             none
+        node        /bin/node   node --require a --eval=1 b  -             none
+        php8.2      /bin/php    php -d a=b -f s              -             /dev/shm/d/s";
+
+    #[test]
+    fn script_is_found_in_each_form() {
+        for case in CASES.lines().skip(1) {
+            let words: Vec<&str> = case.split_whitespace().collect();
+            let [program, executed, first, arguments @ .., input, expected] = &words[..] else { panic!("{case}") };
+            let input = (*input != "-").then(|| (FdKind::File, Text::from(*input)));
+            let process = Process {
+                exe_path: format!("/usr/bin/{program}").into(),
+                exe: (*first).into(),
+                arguments: arguments.iter().map(|argument| Text::from(*argument)).collect(),
+                cwd: "/dev/shm/d/".into(),
+                descriptors: Some(Arc::new(Descriptors { standard: [input, None, None], ..Descriptors::default() })),
+                ..Process::default()
+            };
+            assert_eq!(process.find_script(executed).as_deref().unwrap_or("none"), *expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! `k8smeta.*`.
+
+use super::super::{FieldRef, Value};
+use super::container::{label, pod_labels};
+use crate::event::Container;
+
+/// The middle of the name of a field, with the kind of its object.
+const KINDS: [(&str, &str); 9] = [
+    ("cronjob", "CronJob"),
+    ("daemonset", "DaemonSet"),
+    ("deployment", "Deployment"),
+    ("job", "Job"),
+    ("ns", "Namespace"),
+    ("pod", "Pod"),
+    ("rc", "ReplicationController"),
+    ("rs", "ReplicaSet"),
+    ("statefulset", "StatefulSet"),
+];
+
+pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
+    let (short, attribute) = field.field().name.strip_prefix("k8smeta.")?.split_once('.')?;
+    let found = container.pod_objects.iter().find(|object| match short {
+        "workload" => object.is_workload,
+        _ => KINDS.contains(&(short, &object.kind)),
+    });
+    let labels = || found.map(|it| &*it.labels).or_else(|| pod_labels(container).filter(|_| short == "pod"));
+    // The runtime knows the first four.
+    Some(Value::text(match (short, attribute) {
+        ("ns", "name") => container.pod_namespace.as_deref()?,
+        ("pod", "name") => container.pod_name.as_deref()?,
+        ("pod", "uid") => container.pod_uid.as_deref()?,
+        ("pod", "ip") => container.pod_ip.as_deref().filter(|ip| !ip.is_empty())?,
+        (_, "kind") => &found?.kind,
+        (_, "name") => &found?.name,
+        (_, "uid") => &found?.uid,
+        (_, "label") => return label(labels()?, &field.argument),
+        _ => {
+            return Some(Value::List(
+                labels()?.iter().map(|(key, value)| Value::owned(format!("{key}:{value}"))).collect(),
+            ));
+        }
+    }))
+}

@@ -1,0 +1,58 @@
+//! Runs `getent` in a worker that has the root directory of the host.
+//!
+//! NSS modules are libraries of the host. The agent does not load them: they can hang or crash, and do not fit the C library
+//! of a container.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tiercel_detection::event::User;
+
+use crate::enrich::accounts::files::{AccountId, parse_group, parse_passwd};
+use crate::helper::{Lookup, Role, Worker};
+use crate::host_files::has_entered_host;
+
+/// How long `getent` may run. Later lookups wait meanwhile.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Where distributions install `getent`; the last one is that of NixOS.
+const PATH: &str = "/usr/bin:/bin:/run/current-system/sw/bin";
+
+/// From a database and an ID to the output of `getent`, or why there is none.
+pub(in crate::enrich) const GETENT: Lookup<(String, u32), Result<String, String>> = Lookup { name: "getent", run };
+
+/// Returns the account with this ID, if there is one. Replaces the worker if it has exited or does not answer.
+pub(super) fn look_up(worker: &mut io::Result<Worker>, account: AccountId) -> Result<Option<User>, String> {
+    let (database, id, parse): (_, _, fn(&str) -> _) = match account {
+        AccountId::User(id) => ("passwd", id, parse_passwd),
+        AccountId::Group(id) => ("group", id, parse_group),
+    };
+    let call = |worker: &io::Result<Worker>| {
+        let worker = worker.as_ref().map_err(|error| format!("failed to start tiercel-names: {error}"))?;
+        let answer = worker.call(&GETENT, &(database.to_owned(), id), TIMEOUT * 2);
+        answer.map_err(|error| format!("tiercel-names did not answer: {error}"))
+    };
+    let output = call(worker).or_else(|_| {
+        *worker = Worker::start(Role::Names);
+        call(worker)
+    });
+    Ok(parse(&output??).into_iter().find(|account| account.id == id).map(User::from))
+}
+
+fn run((database, id): (String, u32)) -> Result<String, String> {
+    if !has_entered_host() {
+        return Err("failed to enter the root directory of the host; add the capability SYS_CHROOT".to_owned());
+    }
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    let mut command = tokio::process::Command::new("getent");
+    command.args([&database, &id.to_string()]).env_clear().env("PATH", PATH).stdin(Stdio::piped()).kill_on_drop(true);
+    match runtime.block_on(async { tokio::time::timeout(TIMEOUT, command.output()).await }) {
+        Ok(Ok(output)) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        // A host without it has no name service.
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Ok(Err(error)) => Err(format!("failed to run `getent` of the host: {error}")),
+        Err(_) => Err(format!("`getent {database}` timed out after {TIMEOUT:?}; check the directory service")),
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads `/etc/passwd` and `/etc/group` of the host and of containers.
+
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use serde::{Deserialize, Serialize};
+
+use super::scan;
+use crate::enrich::accounts::files::{parse_group, parse_passwd};
+use crate::enrich::host::{Account, AccountTables};
+use crate::enrich::lookup::LookupBudget;
+use crate::helper::Lookup;
+use crate::host_files::{host_path, host_proc, host_root_of};
+
+/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user directories are served by
+/// NSS.
+const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
+
+/// The same limit for containers, which control the content of these files.
+const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
+
+/// Parsing this much of these files counts as one lookup, so that a container cannot keep detection busy with them. The
+/// files of usual images are smaller, and always parsed.
+const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
+
+/// When both files were modified.
+pub(in crate::enrich) type Version = [Option<SystemTime>; 2];
+
+/// From the known version to the files of the host, if they have changed.
+pub(in crate::enrich) const OF_HOST: Lookup<Option<Version>, Option<(Version, AccountFiles)>> =
+    Lookup { name: "host_accounts", run: of_host };
+
+/// From a process to the files in its root directory.
+pub(in crate::enrich) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> =
+    Lookup { name: "container_accounts", run: of_container };
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::enrich) struct AccountFiles {
+    passwd: String,
+    group: String,
+    /// `uid_map` and `gid_map` of a container.
+    maps: Option<[String; 2]>,
+}
+
+impl AccountFiles {
+    /// Returns the accounts with the IDs that they have on the host.
+    pub(super) fn parse(&self) -> AccountTables {
+        let (mut users, mut groups) = (parse_passwd(&self.passwd), parse_group(&self.group));
+        if let Some([user_map, group_map]) = &self.maps {
+            map_ids(&mut users, user_map);
+            map_ids(&mut groups, group_map);
+        }
+        AccountTables { users, groups }
+    }
+
+    pub(super) fn parse_within(&self, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
+        let lookups = (self.passwd.len() + self.group.len()) / ACCOUNT_BYTES_PER_LOOKUP;
+        (0..lookups).all(|_| budget.try_take(now_ns)).then(|| self.parse())
+    }
+
+    fn read(root: &Path, bytes_max: u64) -> Option<Self> {
+        let root = fs::File::open(root).ok()?;
+        let read = |path| Some(String::from_utf8_lossy(&read_in_root(&root, path, bytes_max)?).into_owned());
+        Some(Self { passwd: read("etc/passwd")?, group: read("etc/group").unwrap_or_default(), maps: None })
+    }
+}
+
+/// Each line of the map has the first ID in the container, the first on the host, and their number.
+fn map_ids(accounts: &mut Vec<Account>, map: &str) {
+    let numbers: Vec<u32> = map.split_whitespace().filter_map(|number| number.parse().ok()).collect();
+    let on_host = |id: u32| {
+        let mut ranges = numbers.as_chunks().0.iter();
+        ranges
+            .find_map(|[inside, outside, count]| outside.checked_add(id.checked_sub(*inside).filter(|it| it < count)?))
+    };
+    accounts.retain_mut(|account| on_host(account.id).map(|id| account.id = id).is_some());
+}
+
+fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
+    let version =
+        ["/etc/passwd", "/etc/group"].map(|path| fs::metadata(host_path(Path::new(path))).ok()?.modified().ok());
+    let read = || AccountFiles::read(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX);
+    (known != Some(version)).then(read)?.map(|files| (version, files))
+}
+
+fn of_container(pid: u32) -> Option<AccountFiles> {
+    let directory = host_proc().join(pid.to_string());
+    let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
+    // The process of the runtime is in the container for a while before it changes its root directory.
+    let has_host_files =
+        || identity(&directory.join("root/etc/passwd")) == identity(&host_path(Path::new("/etc/passwd")));
+    if !scan::has_executed(pid)? && has_host_files() {
+        return None;
+    }
+    let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;
+    // A kernel without user namespaces has no maps.
+    let [users, groups] = ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
+    let maps = users.zip(groups).map(Into::into);
+    directory.exists().then_some(AccountFiles { maps, ..files })
+}
+
+/// A container controls the content of this directory. So links are resolved within its root, only regular files are
+/// read, and the size is limited.
+fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
+    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
+    let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
+    let file = fs::File::from(file);
+    if !file.metadata().ok()?.is_file() {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    file.take(bytes_max).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn container_accounts(root: &Path, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
+        AccountFiles::read(root, CONTAINER_ACCOUNT_BYTES_MAX)?.parse_within(budget, now_ns)
+    }
+
+    #[test]
+    fn links_are_resolved_within_the_root() {
+        let root = tempfile::tempdir().unwrap();
+        let etc = root.path().join("etc");
+        fs::create_dir(&etc).unwrap();
+        fs::create_dir(root.path().join("data")).unwrap();
+        fs::write(root.path().join("data/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
+        std::os::unix::fs::symlink("/data/passwd", etc.join("passwd")).unwrap();
+        std::os::unix::fs::symlink("/etc/hostname", etc.join("group")).unwrap();
+        let accounts = container_accounts(root.path(), &mut LookupBudget::default(), 0).unwrap();
+        assert_eq!(accounts.users.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["app"]);
+        assert_eq!(accounts.groups, []);
+    }
+
+    #[test]
+    fn only_large_account_files_are_rate_limited() {
+        let (root, mut budget) = (tempfile::tempdir().unwrap(), LookupBudget::default());
+        fs::create_dir(root.path().join("etc")).unwrap();
+        for (lines, expected) in [(20_000, 6), (100, 50)] {
+            fs::write(root.path().join("etc/passwd"), "a:x:7:7::/:\n".repeat(lines)).unwrap();
+            assert_eq!((0..50).filter_map(|_| container_accounts(root.path(), &mut budget, 0)).count(), expected);
+        }
+    }
+
+    #[test]
+    fn accounts_of_a_user_namespace_get_the_ids_of_the_host() {
+        let passwd = "root:x:0:0::/:\napp:x:1000:0::/:\nunmapped:x:70000:0::/:\n".to_owned();
+        let map = "  0  1000  1\n  1  200000  65536\n".to_owned();
+        let files = AccountFiles { passwd, group: String::new(), maps: Some([map, String::new()]) };
+        let users = files.parse().users;
+        assert_eq!(Vec::from_iter(users.iter().map(|user| (&*user.name, user.id))), [("root", 1000), ("app", 200_999)]);
+    }
+}

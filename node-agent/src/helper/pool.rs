@@ -1,0 +1,115 @@
+//! The workers that read files, and the limits for waiting for them.
+//!
+//! Overflow policy: a lookup that times out or exceeds a limit has no answer, and is counted. A worker that is stuck is set
+//! aside until it answers. Meanwhile only the lookups of its kind and subject are refused; all others get a new worker.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Lookup, Role, Supervisor, Worker};
+use crate::metrics::counter_with;
+use crate::status::report_problem;
+
+/// A thousand times what a lookup takes.
+const TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Stuck workers of one kind of lookup, at which all lookups of that kind are refused.
+const STUCK_MAX: usize = 16;
+
+/// Longer waits count against the budget. Shorter ones happen on any busy machine.
+const SLOW: Duration = Duration::from_millis(20);
+
+/// The budget: slow lookups take at most a third of the time, and about two timeouts in a row.
+const SLOW_FACTOR: u32 = 3;
+const DEBT_MAX: Duration = Duration::from_secs(1);
+
+static POOL: Mutex<Pool> = Mutex::new(Pool { idle: Vec::new(), stuck: Vec::new(), paid_at: None });
+
+struct Pool {
+    /// At most one for each thread that makes lookups.
+    idle: Vec<Worker>,
+    /// With the name and the subject of their lookups.
+    stuck: Vec<(&'static str, u32, Worker)>,
+    /// When the slow lookups so far are within the budget.
+    paid_at: Option<Instant>,
+}
+
+/// Returns the pool, without the workers that have come back.
+fn pool() -> MutexGuard<'static, Pool> {
+    let mut pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
+    pool.stuck.retain(|(.., worker)| worker.is_stuck());
+    pool
+}
+
+impl Pool {
+    fn admits(&self, name: &str, subject: u32) -> bool {
+        let mut stuck = self.stuck.iter().filter(|(stuck, ..)| *stuck == name);
+        stuck.clone().count() < STUCK_MAX
+            && !stuck.any(|(_, stuck, _)| *stuck == subject)
+            && self.paid_at.is_none_or(|paid_at| paid_at <= Instant::now() + DEBT_MAX)
+    }
+}
+
+impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
+    /// Returns `None` if there is no answer in time. `subject` is equal for requests that would hang for the same reason, such
+    /// as those about one process or one mount namespace.
+    pub(crate) fn call(&self, subject: u32, request: Q) -> Option<A> {
+        let Some(supervisor) = Supervisor::get() else { return Some((self.run)(request)) };
+        let is_admitted = pool().admits(self.name, subject);
+        let answer = is_admitted.then(|| self.call_worker(subject, &request)).flatten();
+        if answer.is_none() && !supervisor.is_running() {
+            return Some((self.run)(request));
+        }
+        if answer.is_none() {
+            let description =
+                "Lookups in /proc and in file systems that timed out or were omitted because others hang.";
+            counter_with("tiercel_agent_lookup_timeouts_total", description, &[("lookup", self.name)]).increment(1);
+        }
+        answer
+    }
+
+    fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
+        let started = Instant::now();
+        let idle = pool().idle.pop();
+        // An idle worker may have been killed.
+        let workers = idle.into_iter().chain(std::iter::once_with(|| Worker::start(Role::Files).ok()).flatten());
+        let mut results = workers.map(|worker| (worker.call(self, request, TIMEOUT), worker));
+        let result =
+            results.find(|(answer, _)| answer.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::WouldBlock));
+        let (mut pool, now) = (pool(), Instant::now());
+        if now - started > SLOW {
+            pool.paid_at = Some(pool.paid_at.map_or(now, |paid_at| paid_at.max(now)) + (now - started) * SLOW_FACTOR);
+        }
+        let (answer, worker) = result?;
+        match answer {
+            Ok(_) => pool.idle.push(worker),
+            Err(_) => pool.stuck.push((self.name, subject, worker)),
+        }
+        answer.ok()
+    }
+}
+
+/// For callers that no event waits for.
+pub(crate) fn reset_budget() {
+    pool().paid_at = None;
+}
+
+/// Updates the component `lookups`.
+pub(crate) fn report_health() {
+    let stuck = Vec::from_iter(pool().stuck.iter().map(|(name, ..)| *name).collect::<BTreeSet<_>>()).join(", ");
+    let problem = if Supervisor::get().is_some_and(Supervisor::is_running) {
+        let advice = "so events can lack names; check network and FUSE mounts";
+        (!stuck.is_empty()).then(|| format!("a file system does not answer lookups ({stuck}), {advice}"))
+    } else {
+        Some(
+            "tiercel-helper is not running, so a file system that hangs would stop detection; restart the agent"
+                .to_owned(),
+        )
+    };
+    report_problem("lookups", problem);
+}

@@ -1,0 +1,110 @@
+//! The supervisor and the workers. The standard input of each is a socket to the agent.
+
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+
+use anyhow::Context as _;
+use nix::sys::signal::{SigSet, Signal};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_name, set_no_new_privs};
+
+use super::AnyLookup;
+use super::worker::{receive, send};
+use crate::host_files::{enter_host, own_host_pid};
+use crate::self_protection::seccomp;
+
+/// The hidden command of the agent that calls [`serve`].
+pub const COMMAND: &str = "helper";
+
+/// For files of other users, and for their processes in /proc.
+const READING: CapabilitySet = CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
+
+/// What a helper process does, and so which privileges it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Role {
+    /// Starts the others.
+    Supervisor,
+    /// Reads files, and cannot start programs.
+    Files,
+    /// Starts programs in the root directory of the host, without capabilities.
+    Names,
+}
+
+impl Role {
+    /// Returns its argument, and the name of its process.
+    fn names(self) -> (&'static str, &'static std::ffi::CStr) {
+        match self {
+            Self::Supervisor => ("supervisor", c"tiercel-helper"),
+            Self::Files => ("files", c"tiercel-files"),
+            Self::Names => ("names", c"tiercel-names"),
+        }
+    }
+
+    /// A process that is stuck must not keep the output of the agent open.
+    pub(super) fn command(self, socket: OwnedFd) -> Command {
+        let (argument, name) = self.names();
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0(&*name.to_string_lossy()).args([COMMAND, argument]);
+        command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    }
+}
+
+/// Runs until the agent closes the socket.
+///
+/// # Errors
+/// If the privileges cannot be dropped, or the agent has exited.
+pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
+    set_name(role.names().1)?;
+    // Service managers and `pkill` send them to these processes too, while the agent still needs them.
+    SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1]).thread_block()?;
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    match role {
+        Role::Supervisor => return supervise(&socket),
+        Role::Files => {
+            keep_only(READING)?;
+            seccomp::restrict(false);
+        }
+        Role::Names => {
+            enter_host();
+            keep_only(CapabilitySet::empty())?;
+        }
+    }
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+    send(&socket, &[])?;
+    loop {
+        let message = receive(&socket)?;
+        let (name, request) = postcard::take_from_bytes::<&str>(&message)?;
+        let lookup = lookups.iter().find(|lookup| lookup.name() == name).context("unknown lookup")?;
+        send(&socket, &lookup.answer(request)?)?;
+    }
+}
+
+/// Each request is a byte with the role, and the socket for the worker.
+fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
+    keep_only(READING | CapabilitySet::SYS_CHROOT)?;
+    send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
+    loop {
+        let (mut role, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        recvmsg(socket, &mut [IoSliceMut::new(&mut role)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else { return Ok(()) };
+        let role = if role == [Role::Names as u8] { Role::Names } else { Role::Files };
+        // The agent notices a failure, because the socket is closed.
+        if let Some(Ok(mut worker)) = sockets.next().map(|socket| role.command(socket).spawn()) {
+            drop(std::thread::Builder::new().spawn(move || worker.wait()));
+        }
+    }
+}
+
+fn keep_only(kept: CapabilitySet) -> io::Result<()> {
+    let held = capabilities(None)?;
+    let own = held.permitted & kept;
+    set_no_new_privs(true)?;
+    // Without root, the workers inherit their capabilities.
+    Ok(set_capabilities(None, CapabilitySets { effective: own, permitted: own, inheritable: held.inheritable & own })?)
+}

@@ -1,0 +1,82 @@
+//! A file system that hangs stops neither detection nor the exit of the agent.
+
+use nix::sys::signal::Signal;
+
+use super::host::START_CONTAINER;
+use super::rules::rule;
+use super::*;
+
+/// Mounts `outer` on top of `inner`. When the server of `inner` is stopped, that of `outer` reads requests
+/// and never answers, so that not even SIGKILL ends their senders. The shell continues in the new mount namespace.
+const MOUNTS: &str = r"
+    mkdir -p lower/data inner outer && ln -s data lower/link
+    bindfs -f -o attr_timeout=0,entry_timeout=0,suid,dev lower inner >&2 & inner=$!
+    until mountpoint -q inner; do sleep 0.05; done
+    bindfs -f -o attr_timeout=60,entry_timeout=60,suid,dev inner outer >&2 & outer=$!
+    until mountpoint -q outer; do sleep 0.05; done
+    trap 'kill -KILL $inner $outer' EXIT
+    cd outer";
+
+/// Each kind of call with a path, through a link and relative to the working directory.
+const CALLS: &str = r"
+    for directory in link $PWD/link; do
+        echo >$directory/a; cat $directory/a >/dev/null; chmod 700 $directory/a; chown 0 $directory/a
+        mv $directory/a $directory/b; ln $directory/b $directory/c; ln -s b $directory/d; truncate -s0 $directory/b
+        mkfifo $directory/e; mkdir $directory/f; rmdir $directory/f; rm $directory/b $directory/c $directory/d $directory/e
+        cp /bin/true $directory/program; $directory/program
+    done
+    echo 'su root -c /bin/true; echo >/ran' >&3
+    until [ -e rootfs/ran ]; do sleep 0.05; done";
+
+#[test]
+fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
+    if ["runc", "busybox", "jq", "bindfs"].iter().any(|it| Command::new(it).arg("--help").output().is_err()) {
+        return tiercel_skip::skip("needs runc, busybox, jq and bindfs");
+    }
+    if !can_capture() {
+        return;
+    }
+    let (folder, mounts) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fs::create_dir(folder.path().join("rules.d")).unwrap();
+    let calls = "evt.type in (openat, fchmodat, fchownat, renameat2, linkat, symlinkat, mknodat, mkdir, rmdir, unlinkat, execve)";
+    let output = "%fs.path.name %fs.path.written %fs.path.removed %fd.name %proc.cwd %user.name %proc.fdopencount";
+    fs::write(folder.path().join("rules.d/z.yaml"), rule("Call", calls, output)).unwrap();
+    let mut shell = Command::new("unshare");
+    shell
+        .args(["--mount", "sh"])
+        .env_remove("LD_LIBRARY_PATH")
+        .current_dir(&mounts)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut shell = Shell { process: shell.spawn().unwrap() };
+    shell.run(MOUNTS);
+    let scope = shell.process.id();
+    let agent = Agent::launch(Place::Host, folder, scope, "", "");
+
+    // The agent reads the events only when the file system hangs.
+    agent.signal(Signal::SIGSTOP);
+    shell.run(&format!("{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"));
+    let started = Instant::now();
+    agent.signal(Signal::SIGCONT);
+    agent.nth_alert("Shadow read", 1);
+    println!("alert behind all calls after {:?}", started.elapsed());
+    let calls = agent.alerts_of("Call");
+    assert!(calls.iter().any(|alert| alert["output_fields"]["evt.is_incomplete"] == true), "no event is marked");
+    for lookup in ["path", "container_accounts"] {
+        assert!(agent.metric(&format!("tiercel_agent_lookup_timeouts_total{{lookup=\"{lookup}\"}}")) > 0, "{lookup}");
+    }
+    agent.wait("the state names the cause", || agent.get("/readyz").contains("a file system does not answer"));
+
+    shell.run("true </etc/shadow");
+    let (status, folder) = agent.stop();
+    assert!(status.success(), "{status}");
+    let alerts = fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap();
+    assert_eq!(alerts.lines().filter(|line| line.contains(r#""rule":"Shadow read""#)).count(), 2);
+
+    // The next agent finds processes whose working directory, root and program hang.
+    let agent = Agent::launch(Place::Host, folder, scope, "", "");
+    shell.run("true </etc/shadow");
+    agent.nth_alert("Shadow read", 3);
+    shell.run("kill -CONT $inner; exec 3>&-; wait $!");
+    agent.wait("the lookups recover", || !agent.get("/readyz").contains("a file system does not answer"));
+}

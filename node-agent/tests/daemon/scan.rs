@@ -1,0 +1,71 @@
+//! Processes that are older than the agent are known in every state.
+
+use super::rules::rule;
+use super::*;
+
+/// Starts a process in each state. After SIGUSR1, each opens a file with the name of its state.
+const STATES: &str = r#"
+import ctypes, os, signal, sys, threading, time
+libc = ctypes.PyDLL(None)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+
+def act(state):
+    signal.sigwait([signal.SIGUSR1])
+    os.open(f"state-{state}", os.O_CREAT)
+    os._exit(0)
+
+def fork_with_lower_pid():
+    wanted = ctypes.c_int(next(pid for pid in range(os.getppid() - 1, 1, -1) if not os.path.exists(f"/proc/{pid}")))
+    arguments = (ctypes.c_uint64 * 11)(0, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, ctypes.addressof(wanted), 1, 0)
+    return libc.syscall(435, arguments, ctypes.c_size_t(88))
+
+children = {}
+for state in sys.argv[1:]:
+    children[state] = fork_with_lower_pid() if state == "lower" else os.fork()
+    if children[state] == 0:
+        if state in ["thread", "headless"]:
+            threading.Thread(target=act, args=[state]).start()
+            if state == "headless":
+                ctypes.CDLL(None).pthread_exit(None)
+            time.sleep(60)
+        elif state == "traced":
+            libc.ptrace(0, 0, None, None)
+        elif state == "undumpable":
+            libc.prctl(4, 0)
+        elif state == "renamed":
+            libc.prctl(15, b"a) Z 1 (\n\xff")
+        elif state == "parent" and os.fork() == 0:
+            os._exit(0)
+        act(state)
+time.sleep(0.5)
+os.kill(children["stopped"], signal.SIGSTOP)
+open("ready", "w")
+signal.sigtimedwait([signal.SIGUSR1], 60)
+os.kill(children["stopped"], signal.SIGCONT)
+for child in children.values():
+    os.kill(child, signal.SIGUSR1)
+    os.waitpid(child, 0)
+"#;
+
+#[test]
+fn processes_are_known_in_every_state() {
+    let states = ["sleeping", "stopped", "traced", "thread", "headless", "undumpable", "renamed", "parent", "lower"];
+    for place in places() {
+        let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
+        fs::write(folder.path().join("states.py"), STATES).unwrap();
+        fs::create_dir(folder.path().join("rules.d")).unwrap();
+        let output = "%fd.filename %proc.exepath %proc.args %proc.cwd %user.name %proc.aname[2]";
+        let rule = rule("State", "evt.type = openat and fd.filename startswith state-", output);
+        fs::write(folder.path().join("rules.d/states.yaml"), rule).unwrap();
+        let (shown, arguments) = (folder.path().display().to_string(), format!("states.py {}", states.join(" ")));
+        shell.run(&format!("cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"));
+        let agent = Agent::launch(place, folder, shell.process.id(), "", "");
+        shell.run("kill -USR1 $!; wait");
+        let python = Path::new("/usr/bin/python3").canonicalize().unwrap();
+        for (number, state) in (1..).zip(states) {
+            let alert = agent.nth_alert("State", number);
+            let expected = format!("state-{state} {} {arguments} {shown}/ root sh", python.display());
+            assert!(alert["output"].as_str().unwrap().contains(&expected), "{place:?}: no `{expected}` in {alert}");
+        }
+    }
+}
