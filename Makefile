@@ -91,8 +91,9 @@ test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONF
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
 
-test-benign: ## run benign workloads for BENIGN_MINUTES (60), which add a user and a package to this machine for a moment; fails above 4 false positives
+test-benign: ## run benign workloads for BENIGN_MINUTES (60), which add a user and a package to this machine for a moment; fails for a warning, or above 4 notices
 	@dev/setup.sh test
+	@dev/setup.sh benign
 	$(CARGO) build --locked -p tiercel-agent -p tiercel-loadtest
 	target/debug/tiercel-loadtest benign --minutes $(BENIGN_MINUTES)
 

@@ -63,6 +63,9 @@
 - list: engine_programs
   items: [/usr/bin/podman, /usr/bin/buildah, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/crio, /usr/local/bin/k3s]
 
+- list: image_builders
+  items: [/usr/bin/buildah, /usr/bin/podman, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/buildkitd, /usr/local/bin/buildkitd, /kaniko/executor]
+
 - list: account_tools
   items: [
     useradd, userdel, usermod, groupadd, groupdel, groupmod, adduser, addgroup, deluser, delgroup, newusers, passwd, chpasswd, chgpasswd,
@@ -275,6 +278,23 @@
   condition: >
     ((proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (engine_programs)))
      and not is_interpreter and not basename(proc.exepath) in (shells, offline_programs) and not proc.exepath pmatch (scratch_directories))
+
+# systemd 255 and later prepares each service in this program, whose name is the number of a descriptor at first.
+- macro: is_service_launcher
+  condition: >
+    (proc.exepath in (/usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor)
+     and proc.pexepath in (/usr/lib/systemd/systemd, /lib/systemd/systemd, /usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor))
+
+# A step of an image build. Unlike other containers, it has no monitor process between itself and the engine. Docker's
+# classic builder is the exception: it runs each step from an image without a name.
+- macro: run_by_image_builder
+  condition: >
+    ((proc.aexepath in (image_builders) and not proc.aname in (conmon, conmonrs, containerd-shim))
+     or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
+
+# The entrypoint of a container and its children, in the first seconds. Commands of "exec" have another session.
+- macro: container_is_starting
+  condition: (in_container and container.duration < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers))
 
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)

@@ -5,9 +5,9 @@
 
 - macro: is_account_reader
   condition: >
-    (is_genuine
+    (is_service_launcher or is_genuine
      and (proc.name in (account_tools) or proc.name in (login_programs) or proc.name in (package_managers)
-          or proc.name in (systemd-tmpfile, systemd-executo, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, aide, osqueryd, unhide, lynis, in.proftpd, proftpd, cockpit-session)))
+          or proc.name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, aide, osqueryd, unhide, lynis, in.proftpd, proftpd, cockpit-session)))
 
 - macro: is_key_reader
   condition: >

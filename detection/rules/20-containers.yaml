@@ -20,6 +20,10 @@
       - {evt.type: execve, proc.name: bash, proc.tty: 0, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: host}
 
+# An entrypoint often replaces itself with the next program. Only the first one counts.
+- macro: container_started
+  condition: (program_started and in_container and proc.vpid = 1 and not proc.exec_count > 1)
+
 - macro: allowed_privileged_container
   condition: (never_true)
 
@@ -37,7 +41,7 @@
     process are sufficient.
     False positives: storage, network and monitoring agents. Add their images to allowed_privileged_container.
     What to do: find the manifest or the command that started the container, and the user who applied it.
-  condition: program_started and in_container and proc.vpid = 1 and is_privileged and not is_container_runtime and not allowed_privileged_container
+  condition: container_started and is_privileged and not is_container_runtime and not allowed_privileged_container
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
@@ -60,7 +64,7 @@
     False positives: node agents, including this one. Add their images to allowed_host_path_mount.
     What to do: check container.mounts in the alert, and whether a smaller or read-only mount is sufficient.
   condition: >
-    program_started and in_container and proc.vpid = 1
+    container_started
     and (container.mounts startswith '/:' or container.mounts contains ',/:' or container.mounts startswith '/etc:' or container.mounts contains ',/etc:'
          or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
@@ -76,6 +80,7 @@
     quiet:
       - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab, container.mounts: '/srv/www:/usr/share/nginx/html:ro:false:rprivate'}
       - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab}
+      - {evt.type: execve, proc.vpid: 1, proc.exec_count: 2, container.id: 0123456789ab, container.mounts: '/:/host::true:rslave'}
 
 - macro: allowed_mount_in_container
   condition: (never_true)
@@ -90,7 +95,7 @@
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
     and not is_container_runtime
-    and not proc.name in (systemd, systemd-executo, bwrap)
+    and not (proc.name in (systemd, bwrap) and is_genuine) and not is_service_launcher
     and not allowed_mount_in_container
   output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -119,7 +124,7 @@
     and (evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
     and not is_container_runtime
-    and not proc.name in (systemd, systemd-executo, snap-confine, bwrap)
+    and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
     and not allowed_sensitive_bind_mount
   output: Sensitive path mounted or covered by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -262,7 +267,7 @@
     False positives: containers that install packages or compile programs when they start. Exclude their images in
     allowed_new_program_in_container.
     What to do: copy the file before the container is removed.
-  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not allowed_new_program_in_container
+  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder and not allowed_new_program_in_container
   output: Program started that is not in the image | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
@@ -282,7 +287,7 @@
     compilers and network tools that are missing in the image.
     False positives: build containers. Exclude them in allowed_package_manager_in_container.
     What to do: check which package was installed and which programs were started from it.
-  condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not allowed_package_manager_in_container
+  condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder and not allowed_package_manager_in_container
   output: Package manager run in a container | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
@@ -325,7 +330,7 @@
   condition: (never_true)
 
 - list: namespace_programs
-  items: [systemd, systemd-udevd, systemd-executo, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
+  items: [systemd, systemd-udevd, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
 
 - rule: Namespace entered by unexpected program
   desc: >
@@ -339,6 +344,7 @@
     and not is_container_runtime
     and not (proc.name = nsenter and not in_container)
     and not (proc.name in (namespace_programs) and is_genuine)
+    and not is_service_launcher
     and not is_agent
     and not allowed_namespace_entry
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]

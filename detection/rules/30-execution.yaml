@@ -25,15 +25,25 @@
 - macro: allowed_database_child
   condition: (never_true)
 
+# The archive and restore commands of PostgreSQL: known tools or an installed script, with the name of a WAL file and without
+# pipes or substitutions. COPY TO PROGRAM has a pipe as its input.
+- macro: is_wal_command
+  condition: >
+    (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe and proc.args regex '.*([0-9A-F]{24}|[0-9A-F]{8}[.]history).*'
+     and (proc.script pmatch (system_program_directories)
+          or proc.cmdline regex '(sh -c (-- )?)?(((/[a-z/]+/)?(test|cp|mv|rsync|scp|gzip|gunzip|zstd|lz4|pgbackrest|wal-g|pg_probackup|pg_archivecleanup|barman-[a-z-]+)|/usr/local/bin/[-_a-z]+[.]sh)( [-A-Za-z0-9_./=:@!<>",+]+)+( && |$))+'))
+
 - rule: Program started by a database server
   desc: >
     A database server started a shell, an interpreter or a file transfer tool. Attackers use COPY TO PROGRAM,
     user-defined functions or modules to execute commands after an SQL injection.
-    False positives: archive and backup commands of PostgreSQL. Add their command lines to allowed_database_child.
+    False positives: unusual archive and backup commands of PostgreSQL. Add their command lines to allowed_database_child.
     What to do: check the command line, find the statement in the query log and check which account was used.
   condition: >
     program_started and run_by_database_server
     and (is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.name in (whoami, id, uname, cat))
+    and not is_wal_command
+    and not (proc.cmdline in ('sh -c locale -a', 'sh -c -- locale -a') and run_from_system_directory)
     and not allowed_database_child
   output: Program started by a database server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -42,7 +52,10 @@
     fires:
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.cmdline: sh -c id}
       - {evt.type: execve, proc.name: curl, proc.pname: redis-server}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c cp 000000010000000000000002 x; id', proc.cmdline: 'sh -c cp 000000010000000000000002 x; id'}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c cp 000000010000000000000002 x && id -u', proc.cmdline: 'sh -c cp 000000010000000000000002 x && id -u'}
     quiet:
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a', proc.cmdline: 'sh -c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a'}
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}
       - {evt.type: execve, proc.name: sh, proc.pname: cron}
 
@@ -164,14 +177,14 @@
 
 - rule: Program run from anonymous memory
   desc: >
-    The executable was created with memfd_create and has never been stored in a file system, or the dynamic loader was
+    The executable or script was created with memfd_create and has never been stored in a file system, or the dynamic loader was
     started with a descriptor as its program. Malware uses these methods to avoid file scanners.
     False positives: sandboxes and some just-in-time launchers. Add them to allowed_memfd_program. runc is not reported,
     although it uses the same method.
     What to do: copy /proc/PID/exe before the process exits, because there is no other copy.
   condition: >
     program_started
-    and (proc.is_exe_from_memfd = true or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
+    and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
     and not proc.exepath startswith '/memfd:runc_cloned:'
     and not allowed_memfd_program
   output: Program run from anonymous memory | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -221,17 +234,21 @@
     What to do: copy the file, check the other files in the directory and find out which process created it.
   condition: >
     program_started
-    and (proc.exepath pmatch (/dev/shm, /dev/mqueue) or proc.args startswith /dev/shm/ or (is_shell and proc.args contains ' /dev/shm/')
-         or (proc.cwd startswith /dev/shm/ and proc.exe startswith './'))
+    and (proc.exepath pmatch (/dev/shm, /dev/mqueue) or proc.script pmatch (/dev/shm, /dev/mqueue)
+         or (is_shell and proc.args regex '(.*[ ;&|(])?([.]|source) +/dev/(shm|mqueue)/.*')
+         or (proc.exepath glob '*/ld-*.so*' and proc.args startswith /dev/shm/))
     and not allowed_shared_memory_program
-  output: Program run from shared memory | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1059.004, T1036.005]
   examples:
     fires:
       - {evt.type: execve, proc.name: x, proc.exepath: /dev/shm/x, proc.args: ''}
-      - {evt.type: execve, proc.name: x.sh, proc.exepath: /usr/bin/dash, proc.args: /dev/shm/x.sh}
+      - {evt.type: execve, proc.name: x.sh, proc.exepath: /usr/bin/dash, proc.script: /dev/shm/x.sh}
+      - {evt.type: execve, proc.name: bash, proc.exepath: /usr/bin/bash, proc.args: -c . /dev/shm/x.sh}
     quiet:
+      - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.args: /dev/shm/x.sh}
+      - {evt.type: execve, proc.name: sh, proc.exepath: /usr/bin/dash, proc.args: -c rm /dev/shm/x.sh}
       - {evt.type: execve, proc.name: ls, proc.exepath: /usr/bin/ls, proc.args: -l /dev/shm/}
       - {evt.type: execve, proc.name: x, proc.exepath: /usr/bin/x, proc.args: ''}
 
@@ -246,17 +263,19 @@
     What to do: copy the file and check its parent process, which is probably the exploited program.
   condition: >
     program_started and is_service_account
-    and (proc.exepath pmatch (scratch_directories) or proc.args startswith /tmp/ or proc.args startswith /var/tmp/ or (proc.cwd startswith /tmp/ and proc.exe startswith './'))
+    and (proc.exepath pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
+         or (is_shell and proc.args regex '(.*[ ;&|(])?([.]|source) +(/var)?/tmp/.*'))
     and not run_by_administration
     and not allowed_scratch_program
-  output: Program run from a scratch directory by a service account | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, T1059, T1105]
   examples:
     fires:
       - {evt.type: execve, user.name: www-data, proc.name: stage2, proc.exepath: /tmp/stage2}
-      - {evt.type: execve, user.name: postgres, proc.name: run.sh, proc.exepath: /usr/bin/bash, proc.args: /var/tmp/run.sh}
+      - {evt.type: execve, user.name: postgres, proc.name: run.sh, proc.exepath: /usr/bin/bash, proc.script: /var/tmp/run.sh}
     quiet:
+      - {evt.type: execve, user.name: postgres, proc.name: cat, proc.exepath: /usr/bin/cat, proc.args: /tmp/dump.sql}
       - {evt.type: execve, user.name: ann, proc.name: a.out, proc.exepath: /tmp/a.out}
       - {evt.type: execve, user.name: www-data, proc.name: php, proc.exepath: /usr/bin/php8.2, proc.args: /srv/www/cron.php}
 
@@ -271,7 +290,7 @@
     What to do: terminate the process and find out how it was installed. Often there are several.
   condition: >
     program_started
-    and (proc.name in (miner_programs)
+    and (proc.name in (miner_programs) or basename(proc.script) in (miner_programs)
          or proc.cmdline contains stratum+tcp or proc.cmdline contains stratum+ssl or proc.cmdline contains stratum2+tcp or proc.cmdline contains --donate-level
          or proc.cmdline contains --randomx- or proc.cmdline contains '--algo=rx' or proc.cmdline contains cryptonight or proc.cmdline contains pool.minexmr
          or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)

@@ -80,7 +80,7 @@
     ((put_into_place and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not run_by_administration
-    and not (proc.name in (systemd, systemctl, systemd-executo, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine)
+    and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine)
     and not allowed_unit_writer
   output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -167,12 +167,13 @@
   desc: >
     A file in /bin, /usr/bin or a similar directory was changed, or added by a rename or link, by a program that is not
     a package manager. Attackers replace tools that administrators use.
-    False positives: "make install", image builds and installers. Add them to allowed_binary_directory_writer.
+    False positives: "make install" and installers. Add them to allowed_binary_directory_writer.
     What to do: verify the package that contains the file (debsums, rpm -V) and copy the new file.
   condition: >
     (put_into_place or (evt.type in (mkdir, mkdirat) and succeeded)) and fs.path.written pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
+    and not run_by_image_builder
     and not allowed_binary_directory_writer
   output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -203,6 +204,7 @@
     (file_removed or file_renamed or (evt.type = rmdir and succeeded)) and fs.path.removed pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
+    and not run_by_image_builder
     and not allowed_binary_directory_writer
   output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -281,7 +283,7 @@
 
 - list: expected_etc_writers
   items: [
-    systemd, systemd-network, systemd-resolve, systemd-timedat, systemd-hostnam, systemd-localed, systemd-machine, systemd-tmpfile, systemd-sysuser, systemd-firstbo, systemctl, systemd-executo,
+    systemd, systemd-network, systemd-resolve, systemd-timedat, systemd-hostnam, systemd-localed, systemd-machine, systemd-tmpfile, systemd-sysuser, systemd-firstbo, systemd-update-, systemctl,
     NetworkManager, nm-dispatcher, dhclient, dhclient-script, dhcpcd, resolvconf, openresolv, netplan, ifup, ifdown, wpa_supplicant, nmcli, wicked,
     ldconfig, update-ca-certi, update-ca-trust, trust, locale-gen, update-locale, update-rc.d, update-grub, grub-mkconfig, dracut, update-initramf, ssh-keygen, certbot, acme.sh,
     mandb, cupsd, cups-browsed, chronyd, ntpd, lvm, lvmetad, dmeventd, blkid, mdadm, multipathd, postfix, postmap, newaliases, postalias, google_guest_ag, waagent, amazon-ssm-agen, tuned, firewalld, ufw,
@@ -297,7 +299,7 @@
     resolution, trusted certificates and login policies.
     False positives: administrators who use an editor, and local deployment tools. Append the process names to
     expected_etc_writers, or add a condition to allowed_etc_writer. More specific rules for cron, services, PAM,
-    accounts and the dynamic loader come first.
+    accounts and the dynamic loader come first. Image builds and the entrypoints of containers are not reported.
     What to do: compare the file with its last known state.
   condition: >
     put_into_place and fs.path.written startswith /etc/
@@ -307,6 +309,9 @@
     and not run_by_administration
     and not is_container_runtime
     and not is_agent
+    and not is_service_launcher
+    and not run_by_image_builder
+    and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security, /etc/ld.so.conf, /etc/ld.so.conf.d))
     and not allowed_etc_writer
   output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -320,7 +325,13 @@
       - {evt.type: symlinkat, fs.path.written: /etc/hosts, proc.name: ln}
       - {evt.type: mknodat, fs.path.written: /etc/hosts, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /etc/hosts, proc.name: python3}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 60000000000, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 1000000, proc.sid: 14, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/bin/bash}
     quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 1000000, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.aexepath: /usr/bin/buildah}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}

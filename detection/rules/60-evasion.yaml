@@ -140,7 +140,8 @@
     ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
       and not (proc.name in (trusted_names) and is_genuine))
      or (program_started and proc.name in (trusted_names) and not is_genuine
-         and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or basename(proc.exepath) in (shells, offline_programs))))
+         and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
+              or basename(proc.exepath) in (shells, offline_programs))))
     and not allowed_trusted_name
   output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING

@@ -30,11 +30,13 @@
 
 - rule: Privileged pod created
   desc: >
-    A user created a pod with a privileged container. It can take over the node with a single mount.
+    A user created a pod with a privileged container, or added one to a pod. It can take over the node with a single mount.
     False positives: network and storage drivers. Add them to audit_expected_privileged_pod.
     What to do: identify the user and the origin of the image. Delete the pod.
   condition: >
-    audit_succeeded and audit_pod and ka.verb = create and ka.req.pod.containers.privileged intersects (true)
+    audit_succeeded
+    and ((audit_pod and ka.verb = create and (ka.req.pod.containers.privileged intersects (true) or ka.req.pod.initContainers.privileged intersects (true)))
+         or (ka.target.subresource = ephemeralcontainers and audit_writes and ka.req.pod.ephemeralContainers.privileged intersects (true)))
     and not audit_expected_privileged_pod
   output: Privileged pod created | user=%ka.user.name pod=%ka.target.pod.name namespace=%ka.target.namespace images=%ka.req.pod.containers.image sources=%ka.sourceips agent=%ka.useragent
   priority: WARNING
@@ -43,6 +45,8 @@
   examples:
     fires:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['false', 'true'], jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.initContainers.privileged: ['true'], jevt.rawtime: 5}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: patch, ka.target.subresource: ephemeralcontainers, ka.req.pod.ephemeralContainers.privileged: ['true'], jevt.rawtime: 5}
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 403, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['true'], jevt.rawtime: 5}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['false'], jevt.rawtime: 5}

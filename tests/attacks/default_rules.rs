@@ -41,7 +41,8 @@ const BENIGN: &[(&str, &str)] = &[
 ];
 
 /// Short workloads without network access; `make test-benign` runs all of them for an hour.
-const WORKLOADS: [&str; 6] = ["backup", "build-c", "configure", "keys", "version-control", "web-python"];
+const WORKLOADS: [&str; 8] =
+    ["backup", "build-c", "build-image", "configure", "keys", "postgresql", "version-control", "web-python"];
 
 #[test]
 fn default_rules_load_without_warnings() {

@@ -27,7 +27,7 @@ pub struct BenignArguments {
     /// Run only these workloads.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Fail if there are more alerts.
+    /// Fail if there are more alerts. A warning always fails.
     #[arg(long, default_value_t = 4)]
     pub alerts_max: usize,
     /// Rule files or directories used instead of the default rules.
@@ -54,7 +54,9 @@ pub fn run(arguments: &BenignArguments) -> anyhow::Result<()> {
     {
         println!("{report}");
     }
-    let alerts = report.alert_count();
+    let (alerts, warnings) = (report.alert_count(), report.warning_count());
+    anyhow::ensure!(warnings == 0, "{warnings} alerts with the priority Warning or higher, expected none");
+    anyhow::ensure!(report.failures().is_empty(), "workloads failed");
     anyhow::ensure!(alerts <= arguments.alerts_max, "{alerts} alerts, expected at most {}", arguments.alerts_max);
     anyhow::ensure!(report.has_completed(), "all workloads were skipped or failed");
     Ok(())
@@ -70,7 +72,9 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     // The process tree, because containers leave the cgroup in which they were started.
     let rules = if arguments.rules.is_empty() { vec![default_rules()] } else { arguments.rules.clone() };
     let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
-    let mut agent = Agent::start(&scratch.join("agent"), &setup)?;
+    let mut agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["containers"] = serde_json::json!({ "sockets": { "docker": [scratch.join("shared/docker.sock")] } });
+    })?;
 
     let deadline = Instant::now() + Duration::from_secs(arguments.minutes * 60);
     let mut report = Report::default();

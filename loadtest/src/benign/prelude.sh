@@ -18,4 +18,24 @@ until_true() {
   done
 }
 
+# Writes a Dockerfile and its files to the working directory.
+write_image_sources() {
+  cp "$(command -v busybox)" busybox
+  cat > entrypoint.sh << 'END'
+#!/bin/sh -e
+mkdir -p /etc/shop
+echo "listen 80" > /etc/shop/default.conf
+sed -i s/80/8080/ /etc/shop/default.conf
+exec sleep 0.2
+END
+  chmod +x entrypoint.sh
+  cat > Dockerfile << 'END'
+FROM scratch
+COPY busybox entrypoint.sh /bin/
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
+RUN mkdir -p /usr/bin /etc && echo x=1 > /etc/shop.conf && cp /bin/busybox /usr/bin/true && /usr/bin/true
+ENTRYPOINT ["/bin/entrypoint.sh"]
+END
+}
+
 cd "$T"

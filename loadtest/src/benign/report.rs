@@ -17,6 +17,7 @@ pub struct Report {
     starts: Vec<(Timestamp, String)>,
     /// Alerts by rule, program and workload.
     alerts: BTreeMap<(String, String, String), Alerts>,
+    warnings: usize,
     evaluated: u64,
     dropped: u64,
 }
@@ -61,12 +62,18 @@ impl Report {
             let key = (text(&alert["rule"]), text(&alert["output_fields"]["proc.name"]), workload);
             let entry = self.alerts.entry(key).or_insert_with(|| Alerts { count: 0, output: text(&alert["output"]) });
             entry.count += 1;
+            self.warnings += usize::from(!["Notice", "Informational", "Debug"].contains(&&*text(&alert["priority"])));
         }
     }
 
     /// Returns the number of alerts.
     pub fn alert_count(&self) -> usize {
         self.alerts.values().map(|alerts| alerts.count).sum()
+    }
+
+    /// Returns the number of alerts with the priority Warning or higher.
+    pub fn warning_count(&self) -> usize {
+        self.warnings
     }
 
     /// Returns whether at least one workload was completed.
