@@ -2,13 +2,16 @@
 //!
 //! Run with `make bench-sensor`; needs root, a kernel with BTF, and an agent built in the same profile. The variants
 //! run alternately. `TIERCEL_BENCH_BASELINE` names another build of the agent to compare with. The time of a load is
-//! the CPU time of its programs. The scope of the agent is limited to the loads.
+//! the CPU time of its programs. The scope of the agent is limited to the loads. The last rows are the kernel's own statistics
+//! of the BPF programs, which vary less; the empty program shows what the statistics themselves cost.
 
 #![cfg_attr(not(target_arch = "x86_64"), allow(unused, reason = "the loops are x86-64 programs"))]
 #![expect(clippy::print_stdout, reason = "output of the benchmark")]
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -78,7 +81,7 @@ struct Variant {
     rules: Vec<PathBuf>,
 }
 
-/// The named results of one variant in one round.
+/// The named results of one variant in one round. The part of a name up to a tab is not printed.
 type Round = Vec<(String, f64)>;
 
 struct Bench {
@@ -162,8 +165,8 @@ impl Bench {
             let before = processor_ns(pid)?;
             round.push((format!("{}, ratio", load.name), self.fastest_ns(load)? / bare_ns));
             let agent_ns = (processor_ns(pid)? - before) / f64::from(RUNS);
-            round.push(("  without agent, µs".to_owned(), bare_ns / load.count as f64 / 1e3));
-            round.push(("  CPU of the agent, % of that".to_owned(), 100.0 * agent_ns / bare_ns));
+            round.push((format!("{}\t  without agent, µs", load.name), bare_ns / load.count as f64 / 1e3));
+            round.push((format!("{}\t  CPU of the agent, % of that", load.name), 100.0 * agent_ns / bare_ns));
         }
         let idle_percent = cpu_percent(pid)?;
         let latencies = self.latencies_ms(&agent)?;
@@ -179,19 +182,47 @@ impl Bench {
             ("dropped events", EventCounts::settled(&agent)?.dropped() as f64),
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
+        let _counting = (aya::sys::enable_stats(aya::sys::Stats::RunTime)?, attach_empty_program()?);
+        for load in &self.loads[..4] {
+            round.extend(
+                self.program_ns(load)?.into_iter().map(|(name, ns)| (format!("{}: {name}, ns", load.name), ns)),
+            );
+        }
         agent.terminate().map(|()| round)
+    }
+
+    /// Returns the time that each BPF program takes for one operation of a load, in the fastest run. An open includes its close.
+    fn program_ns(&self, load: &Load) -> anyhow::Result<BTreeMap<String, f64>> {
+        let mut fastest = BTreeMap::new();
+        for _ in 0..RUNS * 2 {
+            let before = program_statistics();
+            self.run(load)?;
+            for (name, (runs, time)) in program_statistics() {
+                let (runs_before, time_before) = before.get(&name).copied().unwrap_or_default();
+                if runs - runs_before >= load.count {
+                    let ns = fastest.entry(name).or_insert(f64::INFINITY);
+                    *ns = ns.min((time - time_before) as f64 / load.count as f64);
+                }
+            }
+        }
+        Ok(fastest)
     }
 
     /// Returns the CPU time of the fastest run of a load.
     fn fastest_ns(&self, load: &Load) -> anyhow::Result<f64> {
         (0..RUNS).try_fold(f64::INFINITY, |fastest, _| {
             let before = children_ns()?;
-            let mut program = self.start(&load.path)?;
-            program.stdin.take().context("the load has no input")?.write_all(b"!")?;
-            let status = wait_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
-            anyhow::ensure!(status.success(), "{}: {status}", load.name);
+            self.run(load)?;
             Ok(fastest.min(children_ns()? - before))
         })
+    }
+
+    fn run(&self, load: &Load) -> anyhow::Result<()> {
+        let mut program = self.start(&load.path)?;
+        program.stdin.take().context("the load has no input")?.write_all(b"!")?;
+        let status = wait_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
+        anyhow::ensure!(status.success(), "{}: {status}", load.name);
+        Ok(())
     }
 
     fn start(&self, path: &Path) -> std::io::Result<Child> {
@@ -238,6 +269,36 @@ impl Bench {
     }
 }
 
+/// Returns the number of runs and their nanoseconds, by the name of the BPF program.
+fn program_statistics() -> BTreeMap<String, (u64, u128)> {
+    let mut all = BTreeMap::<_, (u64, u128)>::new();
+    for program in aya::programs::loaded_programs().flatten() {
+        let sum = all.entry(program.name_as_str().unwrap_or_default().to_owned()).or_default();
+        *sum = (sum.0 + program.run_count(), sum.1 + program.run_time().as_nanos());
+    }
+    all
+}
+
+/// Attaches `return 0` to the end of each system call, until the result is dropped.
+#[expect(unsafe_code, reason = "aya loads programs only from object files")]
+fn attach_empty_program() -> anyhow::Result<OwnedFd> {
+    const PROG_LOAD: i32 = 5;
+    const RAW_TRACEPOINT_OPEN: i32 = 17;
+    const TYPE_RAW_TRACEPOINT: u64 = 17;
+    let bpf = |command: i32, attributes: &[u64]| {
+        // SAFETY: the kernel reads the attributes and the memory that they point to, which outlives the call.
+        let result =
+            unsafe { nix::libc::syscall(nix::libc::SYS_bpf, command, attributes.as_ptr(), size_of_val(attributes)) };
+        let descriptor = nix::Error::result(result)?.try_into()?;
+        // SAFETY: the descriptor is new.
+        anyhow::Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
+    };
+    let (code, name) = ([0xb7_u64, 0x95], u64::from_le_bytes(*b"empty\0\0\0"));
+    let program =
+        bpf(PROG_LOAD, &[TYPE_RAW_TRACEPOINT | 2 << 32, code.as_ptr() as u64, c"GPL".as_ptr() as u64, 0, 0, 0, name])?;
+    bpf(RAW_TRACEPOINT_OPEN, &[c"sys_exit".as_ptr() as u64, program.as_raw_fd() as u64])
+}
+
 /// Returns the share of one core that a process uses in the next second.
 fn cpu_percent(pid: u32) -> anyhow::Result<f64> {
     let before = processor_ns(pid)?;
@@ -261,13 +322,14 @@ fn summary(mut values: Vec<f64>) -> String {
 }
 
 fn print(variants: &[Variant], results: &[Vec<Round>]) {
-    print!("{:<30}", "median (range)");
+    print!("{:<40}", "median (range)");
     variants.iter().for_each(|variant| print!("{:>24}", variant.name));
     println!("   Falco 0.44.1, recorded");
-    for (row, (name, _)) in results[0].first().into_iter().flatten().enumerate() {
-        print!("{name:<30}");
+    for (name, _) in results.last().and_then(|rounds| rounds.first()).into_iter().flatten() {
+        print!("{:<40}", name.rsplit('\t').next().unwrap_or_default());
         for rounds in results {
-            print!("{:>24}", summary(rounds.iter().map(|round| round[row].1).collect()));
+            let values: Vec<_> = rounds.iter().flatten().filter(|it| it.0 == *name).map(|it| it.1).collect();
+            print!("{:>24}", if values.is_empty() { "-".to_owned() } else { summary(values) });
         }
         println!("   {}", FALCO.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value));
     }
