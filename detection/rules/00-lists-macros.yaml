@@ -64,7 +64,7 @@
   items: [/usr/bin/podman, /usr/bin/buildah, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/crio, /usr/local/bin/k3s]
 
 - list: image_builders
-  items: [/usr/bin/buildah, /usr/bin/podman, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/buildkitd, /usr/local/bin/buildkitd, /kaniko/executor]
+  items: [/usr/bin/buildah, /usr/bin/podman, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/buildkitd, /usr/local/bin/buildkitd]
 
 - list: account_tools
   items: [
@@ -283,6 +283,7 @@
 - macro: is_service_launcher
   condition: >
     (proc.exepath in (/usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor)
+     and not proc.is_exe_upper_layer = true and proc.aname = systemd
      and proc.pexepath in (/usr/lib/systemd/systemd, /lib/systemd/systemd, /usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor))
 
 # A step of an image build. Unlike other containers, it has no monitor process between itself and the engine. Docker's
@@ -292,9 +293,12 @@
     ((proc.aexepath in (image_builders) and not proc.aname in (conmon, conmonrs, containerd-shim))
      or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
 
-# The entrypoint of a container and its children, in the first seconds. Commands of "exec" have another session.
+# The entrypoint of a container and its children, in the first seconds. Commands of "exec" have another session. A
+# process that imitates a start with new namespaces has CAP_SYS_ADMIN in them.
 - macro: container_is_starting
-  condition: (in_container and container.duration < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers))
+  condition: >
+    (in_container and container.duration < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers)
+     and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
 
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)

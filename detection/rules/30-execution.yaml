@@ -25,13 +25,14 @@
 - macro: allowed_database_child
   condition: (never_true)
 
-# The archive and restore commands of PostgreSQL: known tools or an installed script, with the name of a WAL file and without
-# pipes or substitutions. COPY TO PROGRAM has a pipe as its input.
+# The archive and restore commands of PostgreSQL. COPY with PROGRAM can imitate them, so they must be unable to run anything else:
+# each is an installed script or a known tool with the name of a WAL file, without pipes, substitutions and most options.
 - macro: is_wal_command
   condition: >
-    (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe and proc.args regex '.*([0-9A-F]{24}|[0-9A-F]{8}[.]history).*'
-     and (proc.script pmatch (system_program_directories)
-          or proc.cmdline regex '(sh -c (-- )?)?(((/[a-z/]+/)?(test|cp|mv|rsync|scp|gzip|gunzip|zstd|lz4|pgbackrest|wal-g|pg_probackup|pg_archivecleanup|barman-[a-z-]+)|/usr/local/bin/[-_a-z]+[.]sh)( [-A-Za-z0-9_./=:@!<>",+]+)+( && |$))+'))
+    (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe
+     and ((proc.script pmatch (/usr/local/bin) and proc.args regex '.*([0-9A-F]{24}|[0-9A-F]{8}[.]history).*')
+          or (basename(proc.script) startswith barman- and proc.script pmatch (system_program_directories))
+          or proc.cmdline regex '(sh -c (-- )?)?((((/usr(/local)?)?/bin/)?(test|cp|mv|rsync|scp|gzip|gunzip|zstd|lz4|pgbackrest|wal-g|pg_archivecleanup|barman-[a-z-]+)|/usr/local/bin/[-_a-z]+[.]sh)( (-[acdfpqvz]+|--stanza=[-_a-z0-9]+|[!<>]|"?[A-Za-z0-9_./][-A-Za-z0-9_./:@]*"?))* "?([A-Za-z0-9_./][-A-Za-z0-9_./:@]*)?([0-9A-F]{24}|[0-9A-F]{8}[.]history)[.A-Za-z0-9]*"?( (-[acdfpqvz]+|--stanza=[-_a-z0-9]+|[!<>]|"?[A-Za-z0-9_./][-A-Za-z0-9_./:@]*"?))*( && |$))+'))
 
 - rule: Program started by a database server
   desc: >
@@ -54,6 +55,9 @@
       - {evt.type: execve, proc.name: curl, proc.pname: redis-server}
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c cp 000000010000000000000002 x; id', proc.cmdline: 'sh -c cp 000000010000000000000002 x; id'}
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c cp 000000010000000000000002 x && id -u', proc.cmdline: 'sh -c cp 000000010000000000000002 x && id -u'}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.cmdline: 'sh -c cp /etc/passwd /dev/stdout && test 000000010000000000000002'}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.cmdline: 'sh -c /var/lib/postgresql/cp -c id 000000010000000000000002'}
+      - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.cmdline: 'sh -c rsync -e sh 000000010000000000000002 host:'}
     quiet:
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.args: '-c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a', proc.cmdline: 'sh -c test ! -f /a/000000010000000000000002 && cp pg_wal/000000010000000000000002 /a'}
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}
@@ -235,8 +239,9 @@
   condition: >
     program_started
     and (proc.exepath pmatch (/dev/shm, /dev/mqueue) or proc.script pmatch (/dev/shm, /dev/mqueue)
-         or (is_shell and proc.args regex '(.*[ ;&|(])?([.]|source) +/dev/(shm|mqueue)/.*')
-         or (proc.exepath glob '*/ld-*.so*' and proc.args startswith /dev/shm/))
+         or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?/dev/(shm|mqueue)/.*')
+         or (is_shell and proc.cwd startswith /dev/shm/ and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?[^/~$" ].*')
+         or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /dev/shm/ or proc.cwd startswith /dev/shm/)))
     and not allowed_shared_memory_program
   output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -249,6 +254,7 @@
     quiet:
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.args: /dev/shm/x.sh}
       - {evt.type: execve, proc.name: sh, proc.exepath: /usr/bin/dash, proc.args: -c rm /dev/shm/x.sh}
+      - {evt.type: execve, proc.name: sh, proc.exepath: /usr/bin/dash, proc.args: -c cp -r . /dev/shm/d}
       - {evt.type: execve, proc.name: ls, proc.exepath: /usr/bin/ls, proc.args: -l /dev/shm/}
       - {evt.type: execve, proc.name: x, proc.exepath: /usr/bin/x, proc.args: ''}
 
@@ -264,7 +270,8 @@
   condition: >
     program_started and is_service_account
     and (proc.exepath pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
-         or (is_shell and proc.args regex '(.*[ ;&|(])?([.]|source) +(/var)?/tmp/.*'))
+         or (proc.script exists and proc.args startswith /tmp/)
+         or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
     and not run_by_administration
     and not allowed_scratch_program
   output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]

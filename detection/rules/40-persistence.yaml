@@ -311,7 +311,7 @@
     and not is_agent
     and not is_service_launcher
     and not run_by_image_builder
-    and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security, /etc/ld.so.conf, /etc/ld.so.conf.d))
+    and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
     and not allowed_etc_writer
   output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -331,7 +331,7 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.duration: 1000000, proc.sid: 1, proc.tty: 0}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.aexepath: /usr/bin/buildah}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd, proc.aname: systemd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}

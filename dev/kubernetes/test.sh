@@ -7,7 +7,7 @@ set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
-install_arguments=("$@")
+install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
 readonly namespace=tiercel-test
 
 helm() { if [ "$1" = install ]; then command helm "$@" "${install_arguments[@]}"; else command helm "$@"; fi; }
@@ -45,6 +45,19 @@ test_installation() {
   kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 10m
   alert second
   follow kubernetes 'alerts list'
+}
+
+has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *\"$1\""; }
+
+test_owners() {
+  step 'name the Deployment and the CronJob of a pod'
+  local image work='echo >/etc/shadow; for i in $(seq 10); do cat /etc/shadow; sleep 2; done'
+  image=$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.spec.template.spec.containers[0].image}')
+  kubectl -n "$namespace" create deployment shop --image "$image" -- sh -c "$work"
+  kubectl -n "$namespace" create cronjob report --image "$image" --schedule '* * * * *' -- sh -c "$work"
+  expect has_owner shop
+  expect has_owner report
+  kubectl -n "$namespace" delete deployment/shop cronjob/report
 }
 
 test_changes() {
@@ -129,6 +142,7 @@ in_existing_cluster() {
   kubectl create namespace "$namespace"
   trap 'uninstall; rm -rf "$scratch"' EXIT
   test_installation
+  test_owners
   test_lost_volume
   test_changes
 }
@@ -144,6 +158,7 @@ in_new_cluster() {
   (cd "$root/target/packages" && follow air-gapped)
   kubectl create namespace "$namespace"
   test_installation
+  test_owners
   test_lost_volume
   test_changes
   test_privileges

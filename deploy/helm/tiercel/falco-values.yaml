@@ -192,7 +192,9 @@ falco-talon: "- not supported"
 
 # Rules and monitoring.
 falcoctl: "- the rules are part of the agent; add others to `customRules`, or use `tiercelctl rules push falco-rules:5`"
-metrics: ""
+metrics.outputRule: {"false": "", else: "- the agent serves its metrics on port 8765, and takes no snapshots"}
+metrics.outputFile: "- the agent serves its metrics on port 8765, and takes no snapshots"
+metrics.else: ""
 serviceMonitor.create: monitoring.serviceMonitor.enabled
 serviceMonitor.labels: monitoring.serviceMonitor.labels
 serviceMonitor.interval: monitoring.serviceMonitor.interval

@@ -20,7 +20,7 @@ const SHELLS: &[&str] = &["sh", "bash", "rbash", "dash", "ash", "zsh", "ksh", "m
 
 const INTERPRETERS: [Interpreter; 8] = [
     Interpreter { names: SHELLS, inline: "c", with_value: "oO", with_rest: "" },
-    Interpreter { names: &["python", "pypy", "platform-python"], inline: "cm", with_value: "WX", with_rest: "" },
+    Interpreter { names: &["python", "pypy", "platform-python"], inline: "cmV", with_value: "WX", with_rest: "" },
     Interpreter { names: &["perl"], inline: "eE", with_value: "I", with_rest: "CDFMVdimx" },
     Interpreter { names: &["ruby"], inline: "e", with_value: "CEIr", with_rest: "FWix" },
     Interpreter { names: &["node", "nodejs"], inline: "ep", with_value: "Cr", with_rest: "" },
@@ -29,8 +29,9 @@ const INTERPRETERS: [Interpreter; 8] = [
     Interpreter { names: &["tclsh", "expect"], inline: "c", with_value: "", with_rest: "" },
 ];
 
-const LONG_INLINE: [&str; 5] = ["command", "eval", "help", "print", "version"];
-const LONG_WITH_VALUE: [&str; 5] = ["import", "init-file", "loader", "rcfile", "require"];
+const LONG_INLINE: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
+const LONG_WITH_VALUE: [&str; 7] =
+    ["check-hash-based-pycs", "import", "init-file", "loader", "rcfile", "require", "title"];
 const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
 
 impl Process {

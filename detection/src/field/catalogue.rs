@@ -446,7 +446,7 @@ fields! {
     ProcPpidDuration "proc.ppid.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the start of the parent";
     ProcPpidTs "proc.ppid.ts": Process RelativeTime "RELTIME" None [] "start time of the parent, nanoseconds since the epoch";
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "PID of the parent in its PID namespace";
-    ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script that the process runs: by #!, as argument of a shell or interpreter, or as its standard input; links are not resolved";
+    ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script that the process runs: by #!, as argument of a shell or interpreter, or as its standard input; not scripts that are piped, sourced or imported";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the PID namespace of the process";
     ProcSidExe "proc.sid.exe": Process Text "CHARBUF" None [] "first argument of the session leader";
     ProcSidExepath "proc.sid.exepath": Process Text "CHARBUF" None [] "executable path of the session leader";

@@ -18,10 +18,9 @@ use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::enrich::name_service::NameService;
-use crate::helper::{self, Supervisor};
 use crate::self_protection::{privileges, seccomp};
 use crate::shutdown::{self, ShutdownSignal, Stop};
-use crate::{host_files, memory, metrics, status};
+use crate::{enrich, helper, host_files, memory, metrics, status};
 
 /// Threads of the main runtime. The stages have their own threads.
 const RUNTIME_THREADS: usize = 2;
@@ -73,7 +72,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 fn drop_privileges(config: &Config, config_source: &dyn ConfigSource) -> anyhow::Result<Option<Watches>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
     let watches = is_live.then(|| Watches::open(config, config_source.files()));
-    if let Some(Err(error)) = is_live.then(Supervisor::start) {
+    if let Some(Err(error)) = is_live.then(|| helper::start(enrich::LOOKUPS)) {
         warn!(%error, "failed to start tiercel-helper");
     }
     memory::raise_locked_memory_limit();

@@ -4,7 +4,8 @@
 //! would prevent the exit of the agent, and keep its spool and its port in use. So the agent starts a supervisor before it
 //! drops its privileges, and the supervisor starts a worker whenever the agent needs one.
 //!
-//! Without a supervisor, as in commands other than `run`, lookups run on the calling thread.
+//! If the supervisor does not answer, threads take the place of workers. In commands that capture no events, lookups run on
+//! the calling thread.
 
 mod pool;
 mod serve;
@@ -16,7 +17,7 @@ use tiercel_alert::Text;
 
 use crate::host_files::{NamedFile, named_files};
 
-pub(crate) use pool::{report_health, reset_budget};
+pub(crate) use pool::{report_health, reset_budget, start};
 pub use serve::{COMMAND, Role, serve};
 pub(crate) use worker::{Supervisor, Worker};
 
@@ -36,7 +37,7 @@ pub struct Lookup<Q, A> {
 pub trait AnyLookup: Sync {
     fn name(&self) -> &'static str;
 
-    /// Returns the encoded answer to an encoded request.
+    /// Returns the answer to a request, and the time that it has taken. Both are encoded.
     ///
     /// # Errors
     /// If the request has another type.
@@ -49,6 +50,7 @@ impl<Q: DeserializeOwned, A: Serialize> AnyLookup for Lookup<Q, A> {
     }
 
     fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
-        postcard::to_stdvec(&(self.run)(postcard::from_bytes(request)?))
+        let started = std::time::Instant::now();
+        postcard::to_stdvec(&((self.run)(postcard::from_bytes(request)?), started.elapsed()))
     }
 }

@@ -64,7 +64,7 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1]).thread_block()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     match role {
-        Role::Supervisor => return supervise(&socket),
+        Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
         Role::Files => {
             keep_only(READING)?;
             seccomp::restrict(false);
@@ -75,18 +75,22 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
         }
     }
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-    send(&socket, &[])?;
+    if role == Role::Supervisor { supervise(&socket) } else { answer(&socket, lookups) }
+}
+
+/// Says that it is ready, and then answers one request after the other.
+pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
+    send(socket, &[])?;
     loop {
-        let message = receive(&socket)?;
+        let message = receive(socket)?;
         let (name, request) = postcard::take_from_bytes::<&str>(&message)?;
         let lookup = lookups.iter().find(|lookup| lookup.name() == name).context("unknown lookup")?;
-        send(&socket, &lookup.answer(request)?)?;
+        send(socket, &lookup.answer(request)?)?;
     }
 }
 
 /// Each request is a byte with the role, and the socket for the worker.
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
-    keep_only(READING | CapabilitySet::SYS_CHROOT)?;
     send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
     loop {
         let (mut role, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);

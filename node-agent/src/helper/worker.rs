@@ -12,7 +12,7 @@ use rustix::net::{RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlag
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Lookup, Role};
+use super::{AnyLookup, Lookup, Role, serve};
 
 /// A process starts within milliseconds, unless the machine is overloaded.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(crate) struct Supervisor {
 
 impl Supervisor {
     /// Must be called before the agent drops its privileges.
-    pub(crate) fn start() -> io::Result<()> {
+    pub(super) fn start() -> io::Result<()> {
         let (socket, theirs) = UnixStream::pair()?;
         let process = Role::Supervisor.command(OwnedFd::from(theirs)).spawn()?.into();
         socket.set_read_timeout(Some(SUPERVISOR_TIMEOUT))?;
@@ -70,13 +70,26 @@ impl Worker {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         sendmsg(&supervisor.socket, &[IoSlice::new(&[role as u8])], &mut control, flags)?;
         drop(theirs);
+        Self::when_ready(ours)
+    }
+
+    /// Starts a thread instead of a process. If it gets stuck in the kernel, the agent cannot exit completely.
+    pub(super) fn start_thread(lookups: &'static [&dyn AnyLookup]) -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        std::thread::Builder::new().name("lookups".to_owned()).spawn(move || serve::answer(&theirs, lookups))?;
+        Self::when_ready(ours)
+    }
+
+    fn when_ready(ours: UnixStream) -> io::Result<Self> {
         ours.set_read_timeout(Some(START_TIMEOUT))?;
         ours.set_write_timeout(Some(START_TIMEOUT))?;
         receive(&ours).map(|_| Self(ours))
     }
 
+    /// Returns the answer, and how long the lookup itself has taken.
+    ///
     /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after any error.
-    pub(crate) fn call<Q, A>(&self, lookup: &Lookup<Q, A>, request: &Q, timeout: Duration) -> io::Result<A>
+    pub(crate) fn call<Q, A>(&self, lookup: &Lookup<Q, A>, request: &Q, timeout: Duration) -> io::Result<(A, Duration)>
     where
         Q: Serialize,
         A: DeserializeOwned,

@@ -210,3 +210,20 @@ fn killed_helpers_are_replaced() {
     assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}"), 1);
     assert!(!agent.get("/metrics").contains("tiercel_agent_lookup_timeouts_total{"));
 }
+
+#[test]
+fn script_is_known_behind_links() {
+    if !can_capture() {
+        return;
+    }
+    let (mut shell, folder) = (Shell::start(), with_rules());
+    let rule = rule("Script", "evt.type = execve and proc.script exists", "<%proc.script>");
+    fs::write(folder.path().join("rules.d/script.yaml"), rule).unwrap();
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let directory = agent.path("real").display().to_string();
+    shell.run(&format!("mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"));
+    for (number, command) in (1..).zip(["./s", "../link/s", "sh ../link/s", "sh /proc/self/cwd/s", "sh <../link/s"]) {
+        shell.run(command);
+        check_names(&agent, "Script", number, &format!("<{directory}/s>"));
+    }
+}

@@ -28,13 +28,14 @@ const CALLS: &str = r"
     echo 'su root -c /bin/true; echo >/ran' >&3
     until [ -e rootfs/ran ]; do sleep 0.05; done";
 
-#[test]
-fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
+/// Returns a shell on a FUSE mount, the directory of an agent, and that of the mounts.
+fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     if ["runc", "busybox", "jq", "bindfs"].iter().any(|it| Command::new(it).arg("--help").output().is_err()) {
-        return tiercel_skip::skip("needs runc, busybox, jq and bindfs");
+        tiercel_skip::skip("needs runc, busybox, jq and bindfs");
+        return None;
     }
     if !can_capture() {
-        return;
+        return None;
     }
     let (folder, mounts) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(folder.path().join("rules.d")).unwrap();
@@ -50,6 +51,33 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
         .stdout(Stdio::piped());
     let mut shell = Shell { process: shell.spawn().unwrap() };
     shell.run(MOUNTS);
+    Some((shell, folder, mounts))
+}
+
+#[test]
+fn hung_file_system_does_not_stop_detection_without_the_helper() {
+    for signal in ["KILL", "STOP"] {
+        let Some((mut shell, folder, _mounts)) = prepare() else { return };
+        let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+        let find = format!("helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)", agent.pid());
+        shell.run(&format!("{find}; kill -{signal} $helper; kill -KILL $workers; mkdir link/a"));
+        agent.wait("the state names the helper", || agent.get("/readyz").contains("tiercel-helper does not answer"));
+        agent.signal(Signal::SIGSTOP);
+        shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
+        agent.signal(Signal::SIGCONT);
+        agent.nth_alert("Shadow read", 1);
+        agent.wait("the state names the cause", || agent.get("/readyz").contains("a file system does not answer"));
+        shell.run("kill -CONT $inner");
+        assert!(agent.stop().0.success());
+        shell.run(
+            "timeout 20 sh -c \"while grep -qs 'State:.[^Z]' /proc/$helper/status; do sleep 0.1; done\" || echo alive",
+        );
+    }
+}
+
+#[test]
+fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
+    let Some((mut shell, folder, _mounts)) = prepare() else { return };
     let scope = shell.process.id();
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
 

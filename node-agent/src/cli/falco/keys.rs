@@ -27,7 +27,8 @@ pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_
     metrics.kernel_iter_event_counters_enabled=true metrics.libbpf_stats_enabled=true metrics.output_file= \
     metrics.output_rule=true metrics.plugins_metrics_enabled=true metrics.resource_utilization_enabled=true \
     metrics.rules_counters_enabled=true metrics.state_counters_enabled=true output_timeout=2000 outputs_queue.capacity=0 \
-    plugins.init_config= plugins.init_config.with_size=false plugins.library_path=libcontainer.so \
+    plugins.init_config= plugins.init_config.engines.bpm.enabled=true plugins.init_config.engines.libvirt_lxc.enabled=true \
+    plugins.init_config.engines.lxc.enabled=true plugins.init_config.hooks=create plugins.init_config.with_size=false plugins.library_path=libcontainer.so \
     plugins.library_path=libjson.so plugins.library_path=libk8saudit.so plugins.library_path=libk8smeta.so \
     plugins_hostinfo=true program_output.keep_alive=false program_output.program=jq* \
     syscall_event_timeouts.max_consecutives=1000 webserver.k8s_healthz_endpoint=/healthz webserver.listen_address=0.0.0.0 \

@@ -86,6 +86,12 @@ impl Enricher {
                 .map(|open| Arc::new(parameters::descriptors(open, &exec.inherited, &self.sockets)));
             process_attributes::apply_exec(process, exec);
         });
+        if let Some(process) = self.processes.get(id).filter(|process| process.script.is_some()).cloned()
+            && let Some(script) = parameters::followed_script(&process, &self.processes.lineage(id), self.host.as_mut())
+            && process.script.as_ref() != Some(&script)
+        {
+            self.processes.update(id, |process| process.script = Some(script));
+        }
     }
 
     fn fork(&mut self, creator: ProcessInstance, fork: &Fork, now_ns: u64) {

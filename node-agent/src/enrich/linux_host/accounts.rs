@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use serde::{Deserialize, Serialize};
 
-use super::scan;
 use crate::enrich::accounts::files::{parse_group, parse_passwd};
 use crate::enrich::host::{Account, AccountTables};
 use crate::enrich::lookup::LookupBudget;
@@ -91,9 +90,7 @@ fn of_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
     let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
     // The process of the runtime is in the container for a while before it changes its root directory.
-    let has_host_files =
-        || identity(&directory.join("root/etc/passwd")) == identity(&host_path(Path::new("/etc/passwd")));
-    if !scan::has_executed(pid)? && has_host_files() {
+    if identity(&directory.join("root/etc"))? == identity(&host_path(Path::new("/etc"))).unwrap_or_default() {
         return None;
     }
     let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;

@@ -28,9 +28,6 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 /// `PF_KTHREAD` in the flags of a task.
 const KERNEL_THREAD: u32 = 0x0020_0000;
 
-/// `PF_FORKNOEXEC`
-const FORKED_WITHOUT_EXEC: u32 = 0x40;
-
 /// Controllers of cgroup v1 in the kernel's order. If a task is in the root of v2, the first controller in which it is
 /// not in the root determines its cgroup.
 const CONTROLLERS: [&str; 14] = [
@@ -57,11 +54,6 @@ pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>>
 
 /// From a process to its entry in the list of running processes; `None` for kernel threads and zombies.
 pub(in crate::enrich) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup { name: "process_list", run: brief };
-
-/// Returns whether a process has executed a program since its fork; `None` if it has exited.
-pub(super) fn has_executed(pid: u32) -> Option<bool> {
-    Some(ProcDirectory::of(pid).stat()?.flags & FORKED_WITHOUT_EXEC == 0)
-}
 
 pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
     Ok(fs::read_dir(host_proc())?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))

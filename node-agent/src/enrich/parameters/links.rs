@@ -8,6 +8,7 @@ use tiercel_detection::event::{EventKind, PathAlias, Process, kinds, path};
 
 use super::{ParameterContext, word};
 use crate::capture::kernel_event::{FileObject, PathCall, UserPath};
+use crate::enrich::host::Host;
 use crate::host_files::NamedFile;
 
 /// Returns the other forms of the paths of a successful call that changes files by name.
@@ -45,6 +46,17 @@ pub(in crate::enrich) fn path_aliases(
 pub(super) fn opened_file(given: &UserPath, context: &mut ParameterContext<'_>) -> Option<FileObject> {
     let NamedFile { path, device, inode } = resolve(&without_proc(&joined(given), &context.process.cwd), context)?;
     Some(FileObject { path, device, inode, ..FileObject::default() })
+}
+
+/// Returns the script of a process without links. One in /dev/shm keeps its name: it could replace itself with a link.
+pub(in crate::enrich) fn followed_script(
+    process: &Arc<Process>,
+    lineage: &[Arc<Process>],
+    host: &mut dyn Host,
+) -> Option<Text> {
+    let script = process.script.as_ref().filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
+    let whole = without_proc(script, &process.cwd);
+    Some(host.resolve(&with_same_mounts(process, lineage), &whole).map_or_else(|| whole.into(), |file| file.path))
 }
 
 /// Returns the path of a directory entry, which may be a link itself.

@@ -24,7 +24,7 @@ pub(super) use exec::exec;
 pub(super) use exit::exit;
 pub(in crate::enrich) use files::anonymous_kind;
 pub(super) use fork::fork;
-pub(super) use links::path_aliases;
+pub(super) use links::{followed_script, path_aliases};
 pub(super) use network::network;
 pub(super) use open::open;
 pub(super) use path::path_call;

@@ -31,7 +31,7 @@ pub(super) fn look_up(worker: &mut io::Result<Worker>, account: AccountId) -> Re
     let call = |worker: &io::Result<Worker>| {
         let worker = worker.as_ref().map_err(|error| format!("failed to start tiercel-names: {error}"))?;
         let answer = worker.call(&GETENT, &(database.to_owned(), id), TIMEOUT * 2);
-        answer.map_err(|error| format!("tiercel-names did not answer: {error}"))
+        answer.map(|(output, _)| output).map_err(|error| format!("tiercel-names did not answer: {error}"))
     };
     let output = call(worker).or_else(|_| {
         *worker = Worker::start(Role::Names);
@@ -50,6 +50,9 @@ fn run((database, id): (String, u32)) -> Result<String, String> {
     command.args([&database, &id.to_string()]).env_clear().env("PATH", PATH).stdin(Stdio::piped()).kill_on_drop(true);
     match runtime.block_on(async { tokio::time::timeout(TIMEOUT, command.output()).await }) {
         Ok(Ok(output)) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(Err(_)) if !std::path::Path::new("/bin").exists() => {
+            Err("the programs of the host are not accessible; permit access to the root directory of init".to_owned())
+        }
         // A host without it has no name service.
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Ok(Err(error)) => Err(format!("failed to run `getent` of the host: {error}")),
