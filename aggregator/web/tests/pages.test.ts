@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { Agent, Alert, Finding, Process } from "../src/api/types";
 import { silenceMatchers } from "../src/components/finding-actions";
 import { labelOf, railsOf } from "../src/components/process-tree";
-import { eventRate } from "../src/pages/agents/state";
+import { eventRate, stateOf } from "../src/pages/agents/state";
 import { Lines } from "../src/pages/live/lines";
 import { groupFindings } from "../src/pages/overview/open-findings";
 import { redirectOf, withParams } from "../src/url";
@@ -76,4 +76,13 @@ test("URLs of earlier versions lead to the same content", () => {
 test("changed parameters keep the others", () => {
   const place = { path: "/alerts", params: new URLSearchParams("q=a&open=spool/7/1/42") };
   expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe("/alerts?open=spool/7/1/42&new=x&new=y");
+});
+
+test("a connected agent has the worst state of its components", () => {
+  const state = (...states: string[]) => {
+    const components = states.map((state) => ({ name: "detect", state }));
+    const agent = { state: "connected", components, dropped: 0, missing_hooks: [], differences: [], version: "1" };
+    return stateOf(agent as unknown as Agent, "1");
+  };
+  expect([state(), state("degraded"), state("degraded", "failed")]).toEqual(["healthy", "degraded", "failed"]);
 });

@@ -367,6 +367,9 @@ mod tests {
             identities(("node-1", &pod("web-676b6c5bbc-4xc6t")), ("node-2", &pod("web-676b6c5bbc-vwjgc")));
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
+        let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
+        let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
+        assert_eq!((&*first.resource, first.fingerprint), ("shop/report-2", second.fingerprint));
 
         let fields = r#"{"proc.name":"sh","fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#;
         let [first, second] = identities(("web-1", fields), ("web-2", fields));

@@ -18,9 +18,9 @@ use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::enrich::name_service::NameService;
-use crate::self_protection::{privileges, seccomp};
+use crate::self_protection::privileges;
 use crate::shutdown::{self, ShutdownSignal, Stop};
-use crate::{enrich, helper, host_files, memory, metrics, status};
+use crate::{enrich, helper, host_files, memory, metrics, seccomp, status};
 
 /// Threads of the main runtime. The stages have their own threads.
 const RUNTIME_THREADS: usize = 2;

@@ -20,6 +20,7 @@ use crate::clock::now;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::detect::actor::{DetectActor, Finish, RuleSubscribers};
+use crate::health::{Stage, report_problem};
 use crate::internal_alert::InternalAlert;
 use crate::kubernetes_audit::{self, Webhook};
 use crate::metrics::gauge;
@@ -27,7 +28,7 @@ use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
 use crate::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
-use crate::status::{self, Server, Stage, report_problem};
+use crate::status::{self, Server};
 use crate::uplink::{ConnectionState, UplinkHandle};
 
 /// Part of the grace period that is reserved for the steps after capture, which waits while detection is busy.

@@ -13,10 +13,11 @@ use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
 use crate::capture::SharedCapabilities;
+use crate::health::{PROGRESS_TIMEOUT, Stage, components};
 use crate::metrics::gauge_with;
 use crate::rules::RulesState;
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{PROGRESS_TIMEOUT, Stage, Status, components};
+use crate::status::Status;
 use crate::uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);

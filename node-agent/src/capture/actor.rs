@@ -15,8 +15,8 @@ use tracing::{debug, error, info, warn};
 use super::metrics::{CaptureMetrics, publish_hooks};
 use super::ring::SETTLE_NS;
 use super::{DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source};
+use crate::health::{HEARTBEAT, Stage};
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{HEARTBEAT, Stage};
 
 /// Control messages only; events do not pass through the mailbox.
 const MAILBOX_MAX: usize = 16;

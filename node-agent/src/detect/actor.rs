@@ -20,12 +20,12 @@ use crate::capture::SharedCapabilities;
 use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use crate::clock::now;
 use crate::config::DropPolicy;
+use crate::health::{HEARTBEAT, Stage};
 use crate::internal_alert::InternalAlert;
 use crate::kubernetes_audit::AuditBatch;
 use crate::outputs::Outputs;
 use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
 use crate::shutdown::{Failure, ShutdownReport};
-use crate::status::{HEARTBEAT, Stage};
 use crate::uplink::{NodeReport, UplinkHandle};
 
 /// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit bounds the memory.

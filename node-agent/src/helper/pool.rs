@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{AnyLookup, Lookup, Role, Supervisor, Worker};
+use crate::health::{components, report_problem};
 use crate::metrics::counter_with;
-use crate::status::{components, report_problem};
 
 /// A thousand times what a lookup takes.
 const TIMEOUT: Duration = Duration::from_millis(250);

@@ -15,7 +15,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 use super::AnyLookup;
 use super::worker::{receive, send};
 use crate::host_files::{enter_host, own_host_pid};
-use crate::self_protection::seccomp;
+use crate::seccomp;
 
 /// The hidden command of the agent that calls [`serve`].
 pub const COMMAND: &str = "helper";

@@ -69,7 +69,7 @@ pub(crate) fn check_access() {
         return;
     }
     if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"].iter().any(|name| std::env::var_os(name).is_some()) {
-        crate::status::report_problem("host_files", Some(PROBLEM.to_owned()));
+        crate::health::report_problem("host_files", Some(PROBLEM.to_owned()));
     } else if ["/.dockerenv", "/run/.containerenv"].iter().any(|marker| Path::new(marker).exists()) {
         // Some virtual machines are made from images of containers, and have these files too.
         tracing::warn!("if this is a container, {PROBLEM}");

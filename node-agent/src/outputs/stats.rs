@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::Counter;
 use tracing::{info, warn};
 
+use crate::health::report_problem;
 use crate::metrics::{counter, counter_with};
-use crate::status::report_problem;
 
 /// Why an alert was not written. The counters exist from the start, so that the first failure is visible as an increase.
 const REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];

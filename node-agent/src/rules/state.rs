@@ -11,8 +11,8 @@ use tiercel_health::State;
 use super::files::FileDigest;
 use super::inventory::{InactiveReason, Inventory};
 use crate::clock::now;
+use crate::health::components;
 use crate::metrics::{gauge, gauge_with};
-use crate::status::components;
 
 /// The file is active as it is on disk.
 const LOADED: &str = "loaded";

@@ -19,10 +19,10 @@ use super::monitor::{Monitor, drop_alert};
 use super::repair;
 use crate::capture::actor::{VerifyHooks, register};
 use crate::clock::now;
+use crate::health::{HEARTBEAT, Stage};
 use crate::internal_alert::InternalAlert;
 use crate::metrics::counter;
 use crate::rules::{RuleWriter, TakeRuleWriter};
-use crate::status::{HEARTBEAT, Stage};
 
 /// The mailbox receives only control messages.
 const MAILBOX_MAX: usize = 16;

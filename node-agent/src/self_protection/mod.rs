@@ -11,7 +11,6 @@ pub mod privileges;
 mod repair;
 mod rule_writers;
 mod run_marker;
-pub mod seccomp;
 
 pub use file_watch::{FileWatch, protected_paths};
 pub use monitor::{Monitor, MonitorOptions};

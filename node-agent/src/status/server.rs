@@ -19,8 +19,9 @@ use tiercel_health::{Component, State};
 use tiercel_http_server::Settings;
 use tracing::{error, info};
 
-use super::{components, process, versions};
+use super::{process, versions};
 use crate::config::WebserverOptions;
+use crate::health::components;
 
 /// Far more than probes and scrapers need; protects the agent from clients that leave connections open.
 const CONNECTIONS_MAX: usize = 64;

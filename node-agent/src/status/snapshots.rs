@@ -9,10 +9,11 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
 
+use super::process;
 use super::versions::{VERSION, kernel_release};
-use super::{process, report_problem};
 use crate::clock::now;
 use crate::config::SnapshotConfig;
+use crate::health::report_problem;
 use crate::internal_alert::{self, InternalAlert, number, text};
 
 const RULE: &str = "Falco internal: metrics snapshot";

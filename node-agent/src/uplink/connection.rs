@@ -13,7 +13,7 @@ use tonic::Streaming;
 
 use super::state_machine::WINDOW_BATCHES_MAX;
 use super::worker::WorkerCommand;
-use crate::status::components;
+use crate::health::components;
 
 /// Commands in the queue: the windows of all lanes, the greeting and heartbeats. The worker never sends more at a time, so
 /// the queue is never full.

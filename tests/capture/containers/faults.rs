@@ -91,6 +91,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("faults").unwrap();
     let (here, agent_program) = (scratch.path().display(), binary("tiercel-agent").unwrap());
+    // Containers detach from their engine, and must stay in the process tree for an agent that starts later.
+    nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
         return skip(TEST, &format!("Docker cannot run a container here: {why}"));
@@ -122,7 +124,21 @@ fn faults_of_agents_are_shown_until_they_heal() {
 
     // The container is first seen while its runtime hangs.
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
-    engine.run(&["run", "-d", "--rm", "--network=none", "--name", "shop", IMAGE, "/bin/sh", "-c", work]).unwrap();
+    engine
+        .run(&[
+            "run",
+            "-d",
+            "--rm",
+            "--stop-timeout=0",
+            "--network=none",
+            "--name",
+            "shop",
+            IMAGE,
+            "/bin/sh",
+            "-c",
+            work,
+        ])
+        .unwrap();
     engine.daemon.pause().unwrap();
     let hangs = scratch.write("hangs", "").unwrap();
     script(&scratch, "getent", &format!("[ ! -e {here}/hangs ] || exec sleep 5\necho ann:x:61234:0::/:/bin/sh"));

@@ -16,7 +16,7 @@ use super::pods::SharedPods;
 use super::watcher::client;
 use super::{ApiServer, COMPONENT};
 use crate::containers::describe::sorted_labels;
-use crate::status::components;
+use crate::health::components;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

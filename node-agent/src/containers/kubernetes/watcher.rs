@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::documents::{Change, Object, PodList};
 use super::pods::SharedPods;
 use super::{ApiServer, COMPONENT};
-use crate::status::report_problem;
+use crate::health::report_problem;
 
 /// Timeout for the response of the server, and for the list of pods.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 use super::describe::{ContainerDetails, ContainerUpdate};
 use super::kubernetes::{self, SharedPods};
 use super::sockets::{ContainerOptions, Engine, Socket};
-use crate::status::components;
+use crate::health::components;
 
 /// Limit of pending requests. A node runs a few hundred containers, all of which are requested when the agent starts.
 const REQUESTS_MAX: usize = 4_096;

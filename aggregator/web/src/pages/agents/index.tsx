@@ -268,20 +268,17 @@ function Details({ agent }: { agent: Agent }) {
       <dl class="facts">
         <dt>Alerts</dt>
         <dd>{count(agent.alerts)}</dd>
-        {agent.components.map(({ name, state, reason, since }) => (
-          <>
-            <dt>{visible(name)}</dt>
-            <dd title={since}>
-              {state} for {age(since)}: {visible(reason)}
-            </dd>
-          </>
-        ))}
         <dt>Missing hooks</dt>
         <dd>{agent.missing_hooks.join(", ") || "none"}</dd>
         <dt>BPF programs</dt>
         <dd class="mono">{agent.programs_sha256.slice(0, 6)}</dd>
       </dl>
       <div>
+        {agent.components.map(({ name, state, reason, since }) => (
+          <p key={name} title={since}>
+            <strong>{visible(name)}</strong> {state} for {age(since)}: {visible(reason)}
+          </p>
+        ))}
         <p>
           <a href={href(link("/alerts", { q: equals("hostname", agent.name) }))}>Alerts on this node</a>
         </p>

@@ -3,24 +3,41 @@ import { useData } from "../../api/data";
 import type { Agents, Receivers, Status } from "../../api/types";
 import { age, count, visible } from "../../format";
 import { href } from "../../url";
+import { type AgentState, stateOf } from "../agents/state";
 import { isFailing } from "../receivers/state";
 import { REFRESH_MS } from "./index";
 
-/** Names of offline agents that the page lists. */
+/** Names of agents that the page lists for each state. */
 const NAMES_MAX = 3;
+
+function Names({ label, state, agents }: { label: string; state: AgentState; agents: Agents | null }) {
+  const found = agents?.agents.filter((agent) => stateOf(agent, agent.version) === state) ?? [];
+  if (found.length === 0) return null;
+  const names = found.slice(0, NAMES_MAX).map(({ name }) => visible(name));
+  if (found.length > NAMES_MAX) names.push(`${found.length - NAMES_MAX} more`);
+  return (
+    <>
+      <dt>{label}</dt>
+      <dd>
+        <a class="bad" href={href("/agents")}>
+          {names.join(", ")}
+        </a>
+      </dd>
+    </>
+  );
+}
 
 export function Coverage() {
   const agents = useData<Agents>("/v1/agents?limit=100", REFRESH_MS).value;
+  // In the whole list, stopped agents come before them.
+  const connected = useData<Agents>("/v1/agents?state=connected&limit=100", REFRESH_MS).value;
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS).value?.receivers;
   const status = useData<Status>("/v1/status", REFRESH_MS).value;
-  const offline = agents?.agents.filter(({ state }) => state === "offline") ?? [];
   const dropped = agents?.agents.reduce((sum, agent) => sum + agent.dropped, 0) ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;
   const oldest = receivers?.flatMap(({ oldest_at }) => oldest_at ?? []).sort()[0];
   const healthy = receivers?.filter((receiver) => !isFailing(receiver)).length;
-  const names = offline.slice(0, NAMES_MAX).map(({ name }) => visible(name));
-  if (offline.length > NAMES_MAX) names.push(`${offline.length - NAMES_MAX} more`);
   return (
     <section>
       <h2>Coverage</h2>
@@ -31,16 +48,9 @@ export function Coverage() {
             <dd>
               {count(agents.counts.connected ?? 0)} of {count(total)}
             </dd>
-            {offline.length > 0 && (
-              <>
-                <dt>Offline</dt>
-                <dd>
-                  <a class="bad" href={href("/agents")}>
-                    {names.join(", ")}
-                  </a>
-                </dd>
-              </>
-            )}
+            <Names label="Offline" state="offline" agents={agents} />
+            <Names label="Failed" state="failed" agents={connected} />
+            <Names label="Degraded" state="degraded" agents={connected} />
             <dt>Events dropped</dt>
             <dd>{dropped > 0 ? <a href={href("/agents")}>{count(dropped)}</a> : "0"}</dd>
           </>

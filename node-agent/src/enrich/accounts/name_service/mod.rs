@@ -15,9 +15,9 @@ use tiercel_detection::event::User;
 use tracing::warn;
 
 use super::files::AccountId;
+use crate::health::report_problem;
 use crate::helper::{Role, Worker};
 use crate::metrics::counter_with;
-use crate::status::report_problem;
 
 /// Cached IDs: more than the people who use one host, at about 200 bytes each.
 const ENTRIES_MAX: usize = 16_384;
