@@ -143,7 +143,9 @@ falco.load_plugins: "- set `agent.config.kubernetes_audit` for audit events; oth
 falco.plugins: "- set `agent.config.kubernetes_audit` for audit events; other plugins are not supported"
 falco.log_level: "- set RUST_LOG in `agent.env`"
 falco.engine: ""
-falco.metrics: ""
+falco.metrics.output_rule: {"false": "", else: "- the agent serves its metrics on port 8765, and takes no snapshots"}
+falco.metrics.output_file: "- the agent serves its metrics on port 8765, and takes no snapshots"
+falco.metrics.else: ""
 falco.webserver.enabled: ""
 falco.webserver.prometheus_metrics_enabled: ""
 falco.webserver.else: "- the agent serves its probes and metrics on port 8765"
