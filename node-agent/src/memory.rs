@@ -13,6 +13,19 @@ const PAGE_BYTES: usize = 4096;
 /// A record is built in a per-CPU map, whose values the kernel limits to this size.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
 
+/// Makes the peak of the memory independent of the layout of the heap.
+///
+/// By default, glibc serves large blocks from the heap once one has been freed. aya parses the BTF of the kernel twice, and the
+/// second time each growth of its vectors would then leave a hole: 5 to 12 MB in all.
+pub(crate) fn configure_allocator() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the calls only set thresholds. The first one ends the automatic adjustment of the second.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 32 << 20);
+    }
+}
+
 /// Returns free memory to the operating system. Loading rules and BTF temporarily needs about 10 MB, which the
 /// allocator would otherwise keep.
 pub(crate) fn release_free() {

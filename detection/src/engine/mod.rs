@@ -235,7 +235,7 @@ fn add_context(alert: &mut Alert, event: &Event) {
             alert.fields.insert(place, (name.into(), value));
         }
     };
-    if event.context.is_incomplete {
+    if event.context.is_incomplete || event.context.host.as_ref().is_some_and(|host| host.has_timed_out(event)) {
         add(FieldId::EvtIsIncomplete, FieldValue::Bool(true));
     }
     let mut objects = event.process.container.iter().flat_map(|container| &*container.pod_objects);

@@ -52,4 +52,7 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
 
     /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...). Never blocks.
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>>;
+
+    /// Returns whether one of these calls for the event, on this thread, got no answer in time.
+    fn has_timed_out(&self, event: &Event) -> bool;
 }

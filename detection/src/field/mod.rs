@@ -136,6 +136,8 @@ impl FieldFlags {
     pub const NEVER: Self = Self(1 << 9);
     /// Read from the host when a rule or an output uses the field, which is after the event.
     pub const LATE: Self = Self(1 << 10);
+    /// Known only to the Kubernetes API server.
+    pub const API: Self = Self(1 << 11);
 
     /// Combines both sets of flags.
     const fn with(self, other: Self) -> Self {

@@ -64,6 +64,7 @@ fn marks(field: &Field) -> String {
         (FieldFlags::DEPRECATED, "deprecated"),
         (FieldFlags::SUGGESTED, "suggested"),
         (FieldFlags::LATE, "read on demand"),
+        (FieldFlags::API, "needs containers.kubernetes_api"),
         (FieldFlags::UNSET, "not available"),
         (FieldFlags::NEVER, "never set"),
     ] {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::LoadOptions;
 use super::build::Builder;
 use super::file::item::RuleItem;
 use super::file::source::SourceText;
@@ -9,7 +10,7 @@ use super::report::Code;
 use crate::condition::ast::Expression;
 use crate::condition::dependencies;
 use crate::condition::{Dependency, DependencyTarget};
-use crate::event::{EventKind, KindSet};
+use crate::event::EventKind;
 use crate::field::{FieldFlags, FieldId};
 use crate::output::Format;
 
@@ -17,18 +18,19 @@ use crate::output::Format;
 pub(crate) type MacroPosition = (Arc<str>, usize);
 
 impl Builder {
-    /// Warns about unavailable fields and about event types that are not in `recorded`.
+    /// Warns about unavailable fields and about event types that are not recorded. Capture files may contain anything.
     pub(crate) fn warn_unavailable(
         &mut self,
         item: &RuleItem,
         condition: &SourceText,
         expression: &Expression,
         format: &Format,
-        recorded: &KindSet,
+        options: &LoadOptions,
     ) {
+        let Some(recorded) = &options.recorded else { return };
         for dependency in dependencies(expression) {
             let found = match dependency.target {
-                DependencyTarget::Field(id) => unavailable(id, "every comparison with it is false"),
+                DependencyTarget::Field(id) => unavailable(id, options, "every comparison with it is false"),
                 DependencyTarget::EventKind(kind) if recorded.contains(kind) => None,
                 DependencyTarget::EventKind(kind) => Some(not_captured(kind)),
             };
@@ -37,7 +39,7 @@ impl Builder {
             }
         }
         for field in format.fields() {
-            if let Some((code, message, hint)) = unavailable(field.id, "the output contains <NA>") {
+            if let Some((code, message, hint)) = unavailable(field.id, options, "the output contains <NA>") {
                 self.report_output(item, code, message, Some(hint), None);
             }
         }
@@ -67,13 +69,17 @@ impl Builder {
 }
 
 /// Returns a warning if live events never have the field.
-fn unavailable(id: FieldId, consequence: &str) -> Option<(Code, String, String)> {
+fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<(Code, String, String)> {
     let field = id.field();
     let name = field.name;
     if field.flags.has(FieldFlags::NEVER) {
         let message = format!("field '{name}' is never set: {consequence}");
         let hint = format!("Falco does not set it either ({}); remove it", field.description);
         return Some((Code::UnfilledField, message, hint));
+    }
+    if field.flags.has(FieldFlags::API) && options.lacks_kubernetes_api {
+        let message = format!("field '{name}' needs the Kubernetes API, which this agent does not use: {consequence}");
+        return Some((Code::NoKubernetesApi, message, "set containers.kubernetes_api.enabled".to_owned()));
     }
     field.flags.has(FieldFlags::UNSET).then(|| {
         let message = format!("field '{name}' is not available in live events: {consequence}");

@@ -208,8 +208,8 @@ impl Builder {
                 "Rule matches too many evt.type values. This has a significant performance penalty.".to_owned();
             self.report("rule", &item.name, condition, Code::NoEventType, 0, message, None);
         }
-        if let Some(recorded) = options.recorded.as_ref().filter(|_| item.enabled) {
-            self.warn_unavailable(item, condition, &expression, &format, recorded);
+        if item.enabled {
+            self.warn_unavailable(item, condition, &expression, &format, options);
         }
         if item.enabled && source == EventSource::Syscall {
             collect_paths(&expression, &mut self.literal_paths);

@@ -35,6 +35,8 @@ pub struct LoadOptions {
     pub static_fields: Vec<(Text, Text)>,
     /// Whether plugins are configured that are not built in. Rules with unknown fields are then omitted with a warning.
     pub lacks_plugins: bool,
+    /// Whether live events lack what only the Kubernetes API server knows. Rules that use it then cause a warning.
+    pub lacks_kubernetes_api: bool,
 }
 
 impl Default for LoadOptions {
@@ -49,6 +51,7 @@ impl Default for LoadOptions {
             recorded: None,
             static_fields: Vec::new(),
             lacks_plugins: false,
+            lacks_kubernetes_api: false,
         }
     }
 }

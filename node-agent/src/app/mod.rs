@@ -32,6 +32,7 @@ const RUNTIME_THREADS: usize = 2;
 pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Result<Statistics> {
     let started = Instant::now();
     shutdown::abort_on_panic();
+    memory::configure_allocator();
     let watches = drop_privileges(config, &*config_source)?;
     System::with_tokio_rt(runtime).block_on(async {
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;

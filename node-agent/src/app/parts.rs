@@ -100,7 +100,8 @@ impl Parts {
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::of(&config.rules);
     let recorded = rules::recorded_by(&config.capture.source);
-    let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory());
+    let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory())
+        .with_kubernetes_api(config.containers.kubernetes_api.is_some());
     let mut bundles = config.bundles.clone().map(Bundles::new);
     let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
     Ok((rules, RuleSources { loader, watch, bundles }))

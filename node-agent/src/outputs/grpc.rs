@@ -40,6 +40,9 @@ const CLIENTS_MAX: usize = 32;
 /// How often clients are pinged. Without a response, their connection is closed.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How often a socket that cannot be opened is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long clients may take to read the last alerts when the agent stops.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -52,7 +55,7 @@ pub(super) struct Grpc {
 }
 
 impl Grpc {
-    /// Starts the server and adds its thread to `threads`.
+    /// Starts the server and adds its thread to `threads`. That thread retries a socket that cannot be opened yet.
     pub(super) fn start(
         config: &GrpcOutput,
         stats: OutputStats,
@@ -62,10 +65,30 @@ impl Grpc {
         let (running, mut stopped) = watch::channel(());
         let alerts = AlertService { queue: Arc::new(Mutex::new(Queue { unread, clients: 0 })), stats };
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let server = {
-            // Listeners belong to a runtime.
+        let (config_copy, stopping) = (config.clone(), stopped.clone());
+        let mut stats = alerts.stats.clone();
+        let open = move || serve(&config_copy, alerts.clone(), stopping.clone());
+        // Listeners belong to a runtime.
+        let first_try = {
             let _context = runtime.enter();
-            serve(config, alerts, stopped.clone())?
+            open()
+        };
+        let mut opened = match first_try {
+            Err(error) if !error.is::<std::io::Error>() => return Err(error),
+            opened => opened,
+        };
+        let server = async move {
+            loop {
+                match opened {
+                    Ok(server) => {
+                        stats.recovered();
+                        return server.await;
+                    }
+                    Err(error) => stats.log_failure(&format_args!("{error:#}")),
+                }
+                sleep(RETRY_INTERVAL).await;
+                opened = open();
+            }
         };
         let task = async move {
             let timeout = async {
@@ -78,7 +101,6 @@ impl Grpc {
             }
         };
         threads.push(std::thread::Builder::new().name("output-grpc".to_owned()).spawn(move || runtime.block_on(task))?);
-        info!(listen = %config, "serving Falco's gRPC API");
         Ok(Self { queue, _running: running })
     }
 
@@ -95,7 +117,7 @@ fn serve(config: &GrpcOutput, alerts: AlertService, mut stopped: watch::Receiver
         .add_service(outputs::service_server::ServiceServer::new(alerts))
         .add_service(version::service_server::ServiceServer::new(VersionService));
     let stop = async move { _ = stopped.changed().await };
-    Ok(match config {
+    let server: ServerTask = match config {
         GrpcOutput::Unix(path) => {
             let clients = UnixListenerStream::new(listen(path)?);
             Box::pin(router.serve_with_incoming_shutdown(clients, stop))
@@ -107,7 +129,9 @@ fn serve(config: &GrpcOutput, alerts: AlertService, mut stopped: watch::Receiver
             let clients = Incoming::without_identity(TcpListener::from_std(listener)?, handshakes);
             Box::pin(router.serve_with_incoming_shutdown(clients, stop))
         }
-    })
+    };
+    info!(listen = %config, "serving Falco's gRPC API");
+    Ok(server)
 }
 
 /// Creates the socket. Only its owner can connect, unless the umask of the agent is unusual.
@@ -147,6 +171,7 @@ impl Queue {
     }
 }
 
+#[derive(Clone)]
 struct AlertService {
     queue: Arc<Mutex<Queue>>,
     stats: OutputStats,

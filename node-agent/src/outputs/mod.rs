@@ -15,13 +15,13 @@ mod syslog;
 mod tests;
 mod worker;
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use jiff::tz::TimeZone;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
@@ -36,7 +36,7 @@ use self::stats::{OutputCounters, OutputStats};
 use self::syslog::{Syslog, datagram};
 use self::worker::{DROPPED, Worker};
 use crate::clock;
-use crate::config::{Format, GrpcOutput, OutputsConfig};
+use crate::config::{Format, OutputsConfig};
 use crate::internal_alert::{self, number, text};
 
 const FILE_REMOVED: &str = "Tiercel internal: output file removed";
@@ -51,8 +51,6 @@ const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub struct Outputs {
     workers: Vec<Worker>,
     grpc: Vec<Grpc>,
-    /// gRPC servers that cannot open their socket yet.
-    pending_grpc: Vec<(GrpcOutput, OutputStats)>,
     threads: Vec<JoinHandle<()>>,
     counters: OutputCounters,
     removals: Receiver<PathBuf>,
@@ -86,12 +84,12 @@ impl Outputs {
         let mut threads = Vec::new();
         let (removed, removals) = sync_channel(1);
         let workers = start_workers(config, &counters, removed, &mut threads)?;
-        let with_stats = |grpc: &GrpcOutput| (grpc.clone(), OutputStats::new(&counters, "grpc", grpc.to_string()));
-        let pending_grpc = config.grpc.iter().map(with_stats).collect();
-        let next_report_at = Instant::now();
-        let mut outputs = Self { workers, grpc: Vec::new(), pending_grpc, threads, counters, removals, next_report_at };
-        outputs.start_grpc()?;
-        Ok(outputs)
+        let start_grpc = |grpc| {
+            let stats = OutputStats::new(&counters, "grpc", format!("{grpc}"));
+            Grpc::start(grpc, stats, &mut threads).with_context(|| format!("failed to serve gRPC clients on {grpc}"))
+        };
+        let grpc = config.grpc.iter().map(start_grpc).collect::<anyhow::Result<_>>()?;
+        Ok(Self { workers, grpc, threads, counters, removals, next_report_at: Instant::now() })
     }
 
     /// Queues alerts without blocking. Alerts that find a queue full are dropped and counted.
@@ -112,11 +110,8 @@ impl Outputs {
         self.workers.iter().for_each(|worker| worker.send(&alert));
     }
 
-    /// Retries the gRPC servers, and returns alerts about lost alerts. To be called about once per second.
+    /// Returns alerts about lost alerts. To be called about once per second.
     pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
-        if let Err(error) = self.start_grpc() {
-            tracing::error!(error = format!("{error:#}"), "gRPC output is disabled");
-        }
         let mut alerts = Vec::new();
         if now >= self.next_report_at {
             let dropped = self.workers.iter().filter_map(Worker::take_dropped);
@@ -155,7 +150,6 @@ impl Outputs {
     pub fn finish(&mut self, deadline: Instant) -> bool {
         self.workers.clear();
         self.grpc.clear();
-        self.pending_grpc.clear();
         while !self.threads.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= deadline {
                 return false;
@@ -163,24 +157,6 @@ impl Outputs {
             std::thread::sleep(FINISH_POLL_INTERVAL);
         }
         self.threads.drain(..).all(|thread| thread.join().is_ok())
-    }
-
-    /// Starts the pending gRPC servers. Those that cannot open their socket stay pending.
-    fn start_grpc(&mut self) -> anyhow::Result<()> {
-        for (config, mut stats) in std::mem::take(&mut self.pending_grpc) {
-            match Grpc::start(&config, stats.clone(), &mut self.threads) {
-                Ok(grpc) => {
-                    stats.recovered();
-                    self.grpc.push(grpc);
-                }
-                Err(error) if error.is::<io::Error>() => {
-                    stats.log_failure(&format_args!("{error:#}"));
-                    self.pending_grpc.push((config, stats));
-                }
-                Err(error) => return Err(error.context(format!("failed to serve gRPC clients on {config}"))),
-            }
-        }
-        Ok(())
     }
 }
 

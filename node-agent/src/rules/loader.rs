@@ -24,6 +24,7 @@ use crate::config::RulesConfig;
 pub struct RuleLoader {
     config: RulesConfig,
     recorded: Option<KindSet>,
+    lacks_kubernetes_api: bool,
     state_directory: Option<PathBuf>,
     status: RulesStatus,
     changes: Option<RuleChanges>,
@@ -57,6 +58,7 @@ impl RuleLoader {
         Self {
             config,
             recorded,
+            lacks_kubernetes_api: false,
             state_directory,
             status: RulesStatus::default(),
             changes: None,
@@ -64,6 +66,12 @@ impl RuleLoader {
             uses_bundle: false,
             is_outdated: false,
         }
+    }
+
+    /// Unless the agent uses the Kubernetes API, rules that need it are reported.
+    #[must_use]
+    pub fn with_kubernetes_api(self, is_used: bool) -> Self {
+        Self { lacks_kubernetes_api: !is_used, ..self }
     }
 
     /// Loads the configured rules: at the start, and when the agent no longer has a bundle.
@@ -178,7 +186,9 @@ impl RuleLoader {
     }
 
     fn compile(&self, files: Vec<RuleFile>) -> Candidate {
-        Candidate { loaded: files::compile(&files, &self.config, self.recorded), files }
+        let mut config = self.config.clone();
+        config.options.lacks_kubernetes_api = self.lacks_kubernetes_api;
+        Candidate { loaded: files::compile(&files, &config, self.recorded), files }
     }
 
     /// Replaces the invalid files with their saved versions. If one of these is invalid now, the cause is in another file,
@@ -225,8 +235,9 @@ impl RuleLoader {
         self.unsaved = Some(SavedRules { inventory: inventory.clone(), files });
         let enabled = loaded.report.rules_enabled;
         let without_plugin = without_plugin(&loaded.report);
+        let lacks_owners = loaded.report.warnings().any(|warning| warning.code == Code::NoKubernetesApi);
         let files = loaded.digests.clone();
-        self.status = RulesStatus { files, errors, active_errors, enabled, inventory, without_plugin };
+        self.status = RulesStatus { files, errors, active_errors, enabled, inventory, without_plugin, lacks_owners };
         loaded
     }
 }

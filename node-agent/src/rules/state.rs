@@ -39,6 +39,8 @@ pub(super) struct RulesStatus {
     pub(super) inventory: Inventory,
     /// The number of rules that are omitted because they need a plugin that is not built in or not configured.
     pub(super) without_plugin: usize,
+    /// Whether rules use owners or namespaces of pods, although the agent does not ask the Kubernetes API for them.
+    pub(super) lacks_owners: bool,
 }
 
 impl RulesStatus {
@@ -65,10 +67,15 @@ impl RulesStatus {
         let invalid = self.file_states().into_iter().filter(|(_, state)| *state != LOADED);
         parts.extend(invalid.map(|(name, state)| format!("{name}: {state}")));
         parts.extend((self.without_plugin > 0).then(|| format!("{} rules lack their plugin", self.without_plugin)));
-        let state = match (self.enabled > 0 && self.active_errors.is_empty(), errors + self.without_plugin) {
-            (false, _) => State::Failed,
-            (true, 0) => State::Ok,
-            (true, _) => State::Degraded,
+        // Hosts without pods often share their rules with a cluster, and miss nothing.
+        let lacks_owners = self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        parts.extend(lacks_owners.then(|| "rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned()));
+        let state = if self.enabled == 0 || !self.active_errors.is_empty() {
+            State::Failed
+        } else if errors > 0 || self.without_plugin > 0 || lacks_owners {
+            State::Degraded
+        } else {
+            State::Ok
         };
         components().set("rules", state, &parts.join(", "));
     }

@@ -108,3 +108,29 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     shell.run("kill -CONT $inner; exec 3>&-; wait $!");
     agent.wait("the lookups recover", || !agent.get("/readyz").contains("a file system does not answer"));
 }
+
+#[test]
+fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
+    if !can_capture() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("rules.d")).unwrap();
+    let count = rule("Count", "evt.type = openat and fd.name = /etc/hosts", "%proc.fdopencount");
+    fs::write(folder.path().join("rules.d/z.yaml"), count).unwrap();
+    let mut shell = Shell::start();
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let fields = |number| agent.nth_alert("Count", number)["output_fields"].clone();
+    shell.run("true </etc/hosts");
+    assert!(fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(), "{}", fields(1));
+
+    let signal_workers = |signal: &str| {
+        let script = format!("pkill -{signal} -P $(pgrep -P {} tiercel-helper) tiercel-files", agent.pid());
+        assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
+    };
+    signal_workers("STOP");
+    shell.run("true </etc/hosts");
+    let late = fields(2);
+    signal_workers("CONT");
+    assert!(late["proc.fdopencount"].is_null() && late["evt.is_incomplete"] == true, "{late}");
+}

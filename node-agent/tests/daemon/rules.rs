@@ -81,3 +81,23 @@ fn new_rules_get_the_environment_without_a_restart() {
         }
     }
 }
+
+#[test]
+fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
+    if !can_capture() {
+        return;
+    }
+    for (environment, is_degraded) in [("", false), ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true)] {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("rules.d")).unwrap();
+        let condition = "evt.type = execve and k8smeta.pod.name = a and k8smeta.deployment.name = b";
+        fs::write(folder.path().join("rules.d/owner.yaml"), rule("Owner", condition, "o")).unwrap();
+        let shell = Shell::start();
+        let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", environment);
+        let log = agent.read("agent.log");
+        assert!(log.contains("field 'k8smeta.deployment.name' needs the Kubernetes API"), "{log}");
+        assert!(!log.contains("k8smeta.pod.name' needs"), "the runtime knows the pod: {log}");
+        agent.wait("the state is served", || agent.get("/readyz").contains("rules enabled"));
+        assert_eq!(agent.get("/readyz").contains("set containers.kubernetes_api.enabled"), is_degraded);
+    }
+}

@@ -36,7 +36,8 @@ pub struct PausedThread(Child);
 
 impl Drop for PausedThread {
     fn drop(&mut self) {
-        drop(self.0.wait());
+        let status = self.0.wait();
+        assert!(std::thread::panicking() || status.is_ok_and(|status| status.success()), "the tracer has failed");
     }
 }
 

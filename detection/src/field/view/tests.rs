@@ -55,6 +55,10 @@ impl HostState for FakeHost {
         self.count();
         self.names.iter().find(|(known, _)| *known == address).map(|(_, names)| names.clone().into())
     }
+
+    fn has_timed_out(&self, _: &Event) -> bool {
+        false
+    }
 }
 
 fn connect(machine: FakeHost) -> Event {

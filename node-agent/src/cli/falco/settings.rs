@@ -169,9 +169,9 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         additions,
         switches,
         sources,
-        recorded: None,
         static_fields,
         lacks_plugins: plugins.has_unsupported,
+        ..LoadOptions::default()
     })
 }
 

@@ -5,12 +5,15 @@ mod names;
 mod resources;
 mod sockets;
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use procfs::FromRead;
 use procfs::process::Stat;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
 use tiercel_detection::event::{Event, FdKind, HostState, Resources};
 
@@ -30,6 +33,11 @@ pub(super) const FD_KINDS: Lookup<Instance, Option<Vec<FdKind>>> =
     Lookup { name: "descriptor_types", run: |process| descriptors::kinds(&directory_of(process)?) };
 pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> =
     Lookup { name: "descriptor", run: |(process, number)| descriptors::one(&directory_of(process)?, number) };
+
+thread_local! {
+    /// The number of the last event with a lookup that had no answer. One thread evaluates all rules for an event.
+    static TIMED_OUT: Cell<Option<u64>> = const { Cell::new(None) };
+}
 
 /// Reads host state when a rule needs it. The resources of a process are cached until the next event, because rules and
 /// outputs often read several of them.
@@ -54,26 +62,37 @@ impl HostState for OnDemandState {
         {
             return resources;
         }
-        let found = RESOURCES.call(event.process.key.pid, (instance(event), event.thread_id)).flatten();
+        let found = look_up(&RESOURCES, event, (instance(event), event.thread_id));
         *latest = Some((event.number, found));
         found
     }
 
     fn fd_count(&self, event: &Event) -> Option<u64> {
-        FD_COUNT.call(event.process.key.pid, instance(event))?
+        look_up(&FD_COUNT, event, instance(event))
     }
 
     fn fd_kinds(&self, event: &Event) -> Option<Vec<FdKind>> {
-        FD_KINDS.call(event.process.key.pid, instance(event))?
+        look_up(&FD_KINDS, event, instance(event))
     }
 
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)> {
-        DESCRIPTOR.call(event.process.key.pid, (instance(event), number))?
+        look_up(&DESCRIPTOR, event, (instance(event), number))
     }
 
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
         self.host_names.of(address)
     }
+
+    fn has_timed_out(&self, event: &Event) -> bool {
+        TIMED_OUT.get() == Some(event.number)
+    }
+}
+
+fn look_up<Q: Serialize, A: DeserializeOwned>(lookup: &Lookup<Q, Option<A>>, event: &Event, request: Q) -> Option<A> {
+    lookup.call(event.process.key.pid, request).unwrap_or_else(|| {
+        TIMED_OUT.set(Some(event.number));
+        None
+    })
 }
 
 fn instance(event: &Event) -> Instance {

@@ -10,7 +10,7 @@ use tiercel_alert::{Priority, Timestamp};
 
 use super::queue::LANE_ALERTS_MAX;
 use super::*;
-use crate::config::{FileOutput, Format};
+use crate::config::{FileOutput, Format, GrpcOutput};
 
 pub(super) fn alert(message: &str) -> Alert {
     Alert {
@@ -125,10 +125,13 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
     let socket = folder.path().join("run/falco.sock");
     shell(folder.path(), "touch run");
     let grpc = GrpcOutput::Unix(socket.clone());
-    let mut outputs = Outputs::start(&OutputsConfig { grpc: vec![grpc], ..OutputsConfig::default() }).unwrap();
+    let _outputs = Outputs::start(&OutputsConfig { grpc: vec![grpc], ..OutputsConfig::default() }).unwrap();
     shell(folder.path(), "rm run");
-    tick(&mut outputs);
-    std::os::unix::net::UnixStream::connect(socket).unwrap();
+    let deadline = soon();
+    while let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
+        assert!(Instant::now() < deadline, "{error}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 #[test]
