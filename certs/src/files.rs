@@ -1,8 +1,8 @@
 //! Certificate and key files. Keys are readable by their owner only.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use tiercel_tls::Role;
@@ -63,13 +63,45 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
     })
 }
 
-pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
+/// Replaces a certificate and its key as a unit. They can be one file, and need not exist.
+///
+/// While the key is replaced, the other file contains both certificates. Our programs use the one that matches the key, so
+/// they find a pair at any moment, and after a power failure.
+pub(crate) fn replace(files: &KeyPairFiles, certificate_pem: &str, key_pem: &str) -> Result<(), CertsError> {
+    let (certificate, key) = (resolve(&files.certificate)?, resolve(&files.key)?);
+    if certificate == key {
+        return replace_file(&key, &format!("{key_pem}{certificate_pem}"), KEY_MODE);
+    }
+    let old = fs::read_to_string(&certificate).unwrap_or_default();
+    replace_file(&certificate, &format!("{certificate_pem}{old}"), CERTIFICATE_MODE)?;
+    let replaced = replace_file(&key, key_pem, KEY_MODE);
+    let has_new_key = replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
+    replaced.and(replace_file(&certificate, if has_new_key { certificate_pem } else { &old }, CERTIFICATE_MODE))
+}
+
+/// Returns the absolute path without links, so that a link is not replaced with a file.
+fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
+    let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;
+    let in_directory = || Some(absolute.parent()?.canonicalize().ok()?.join(absolute.file_name()?));
+    Ok(absolute.canonicalize().ok().or_else(in_directory).unwrap_or(absolute))
+}
+
+/// Keeps owner and mode: root may renew the files of a service.
+fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
     let fresh = path.with_added_extension("new");
     // Left over if the power failed.
     drop(fs::remove_file(&fresh));
-    create_file(&fresh, text, mode)?;
-    let sync_directory = || File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all();
-    fs::rename(&fresh, path).and_then(|()| sync_directory()).map_err(|source| write_error(path, source))
+    create_file(&fresh, text, KEY_MODE)?;
+    let finish = || {
+        let (old, new) = (fs::metadata(path).ok(), fs::metadata(&fresh)?);
+        if let Some(old) = old.as_ref().filter(|old| (old.uid(), old.gid()) != (new.uid(), new.gid())) {
+            chown(&fresh, Some(old.uid()), Some(old.gid()))?;
+        }
+        fs::set_permissions(&fresh, old.map_or_else(|| Permissions::from_mode(mode), |old| old.permissions()))?;
+        fs::rename(&fresh, path)?;
+        File::open(path.parent().unwrap_or(path))?.sync_all()
+    };
+    finish().inspect_err(|_| drop(fs::remove_file(&fresh))).map_err(|source| write_error(path, source))
 }
 
 fn write_error(path: &Path, source: io::Error) -> CertsError {

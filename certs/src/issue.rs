@@ -100,14 +100,10 @@ impl SigningRequest {
         Ok(Self { request_pem: CertificateParams::default().serialize_request(&key)?.pem()?, key })
     }
 
-    /// Writes key and certificate together. If both paths are the same, a power failure cannot separate them.
+    /// Writes key and certificate as a unit. Both paths can be the same.
     pub fn save(&self, certificate_pem: &str, files: &TlsFiles) -> Result<(), CertsError> {
-        let text = self.key.serialize_pem() + certificate_pem;
-        files::replace(&files.key, &text, files::KEY_MODE)?;
-        if files.certificate == files.key {
-            return Ok(());
-        }
-        files::replace(&files.certificate, &text, files::KEY_MODE)
+        let files = KeyPairFiles { certificate: files.certificate.clone(), key: files.key.clone() };
+        files::replace(&files, certificate_pem, &self.key.serialize_pem())
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::ca::Ca;
 use crate::error::CertsError;
-use crate::files::{CERTIFICATE_MODE, KEY_MODE, KeyPairFiles, replace};
+use crate::files::{KeyPairFiles, replace};
 use crate::inspect::inspect;
 use crate::issue::Request;
 use crate::validity::Validity;
@@ -18,8 +18,7 @@ pub struct Names {
 }
 
 /// Replaces `certificate` and the `.key` file next to it with new ones for the same identity and names, plus
-/// `additional` names. Each file is replaced atomically; a program that reads between the two replacements detects the
-/// mismatch and keeps its previous pair until it reloads.
+/// `additional` names.
 pub fn renew(ca: &Ca, certificate: &Path, additional: Names, validity: Validity) -> Result<KeyPairFiles, CertsError> {
     let old = inspect(certificate)?;
     let wrong = |reason| CertsError::Content { path: certificate.to_owned(), reason };
@@ -37,7 +36,6 @@ pub fn renew(ca: &Ca, certificate: &Path, additional: Names, validity: Validity)
     };
     let issued = ca.issue_with_role(&request, identity.client_role().unwrap_or_default())?;
     let files = KeyPairFiles { certificate: certificate.to_owned(), key: certificate.with_extension("key") };
-    replace(&files.key, &issued.key_pem, KEY_MODE)?;
-    replace(&files.certificate, &issued.certificate_pem, CERTIFICATE_MODE)?;
+    replace(&files, &issued.certificate_pem, &issued.key_pem)?;
     Ok(files)
 }

@@ -190,3 +190,32 @@ fn existing_ca_is_taken_over() {
         );
     }
 }
+
+#[test]
+fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
+    let dir = TempDir::new().unwrap();
+    let here = dir.path();
+    check(here, "init --dir . --trust-domain example.org", 0, "");
+    check(here, "issue aggregator one --dir .", 0, "");
+    let files = ["aggregator-one.pem", "aggregator-one.key"].map(|name| here.join(name));
+    let read = || files.each_ref().map(|file| fs::read_to_string(file).unwrap());
+    fs::create_dir(here.join("links")).unwrap();
+    for name in ["pem", "key"] {
+        std::os::unix::fs::symlink(format!("../aggregator-one.{name}"), here.join(format!("links/a.{name}"))).unwrap();
+    }
+    fs::set_permissions(&files[1], fs::Permissions::from_mode(0o640)).unwrap();
+    for path in ["aggregator-one.pem", "links/../aggregator-one.pem", "links/a.pem", files[0].to_str().unwrap()] {
+        let before = read();
+        check(here, &format!("renew {path} --dir ."), 0, "");
+        assert!(read()[0] != before[0] && read()[1] != before[1], "{path}");
+        assert_eq!(tiercel_tls::read_key_pair(&files[0], &files[1]).unwrap().cert.len(), 1, "{path}");
+        assert_eq!(fs::metadata(&files[1]).unwrap().permissions().mode() & 0o777, 0o640, "{path}");
+    }
+    for obstacle in ["aggregator-one.key.new", "aggregator-one.pem.new"] {
+        let before = read();
+        fs::create_dir(here.join(obstacle)).unwrap();
+        check(here, "renew aggregator-one.pem --dir .", 1, obstacle);
+        assert_eq!(read(), before, "{obstacle}");
+        fs::remove_dir(here.join(obstacle)).unwrap();
+    }
+}
