@@ -23,7 +23,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lifecycle test test-unit test-packages test-kernels test-pod test-cluster test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+.PHONY: help setup build docs packages demo demo-stop lifecycle test test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -90,6 +90,11 @@ test-pod: ## run the attacks against an agent in a container with the mounts of 
 test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONFIG names, or in a new one on this machine (as root)
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
+
+test-falco-values: ## change each default value of Falco's charts, from `make compat-data`; fails if one has neither an effect nor a note
+	@dev/setup.sh test
+	$(CARGO) build --locked -p tiercelctl
+	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 
 test-benign: ## run benign workloads for BENIGN_MINUTES (60), which add a user and a package to this machine for a moment; fails for a warning, or above 4 notices
 	@dev/setup.sh test

@@ -26,6 +26,20 @@ copy() { # copy TARGET_DIRECTORY SOURCE_DIRECTORY FILE...
   for file in "${@:3}"; do copy_as "$1/$file" "$2/$file"; done
 }
 
+copy_tree() { # copy_tree TARGET_DIRECTORY SOURCE_DIRECTORY
+  mkdir -p "$scratch/data/$1"
+  git -C "$clone" archive "$commit:$2" | tar -x -C "$scratch/data/$1"
+}
+
+from falcosecurity/charts 4c138561e773cb011bec62b96e943d6d2c22b8b1
+copy_tree charts/falco-3.0 falco
+from falcosecurity/charts 56a04dac1393854c9cc6b1a77326feca16119e04
+copy_tree charts/falco-4.21 charts/falco
+from falcosecurity/charts 53586de4fb9d8d02006131ade702b161cd7e06e3
+copy_tree charts/falco-9.1 charts/falco
+from falcosecurity/charts fdc406f52025b39824f3e0bfef0a25ce591d69de
+copy_tree charts/falcosidekick-0.12 charts/falcosidekick
+
 from falcosecurity/rules 6cbb113dd3fbcaf157c077414a57d2180f3e0eec # falco-rules-5.1.0
 copy rules rules falco_rules.yaml falco-{incubating,sandbox}_rules.yaml
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch, WebhookReceiver, binary,
-    free_address, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scope, Scratch, WebhookReceiver, binary,
+    free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -189,16 +189,16 @@ fn only_valid_changes_become_versions() {
     fleet.check("tiercelctl cluster audit", "withdraw rule bundle");
 }
 
-/// Uploads `local.yaml` to `$repository` as falcoctl does.
+/// Uploads `$file` to `$repository` as falcoctl does, with the header `$login`.
 const UPLOAD: &str = r#"
-send() { curl -fsS --noproxy '*' -H 'Authorization: Bearer any' "$@"; }
+send() { curl -fsS --noproxy '*' -H "Authorization: $login" "$@"; }
 blob() {
   digest=sha256:$(sha256sum "$1" | cut -d ' ' -f 1)
   location=$(send -i -X POST "$repository/blobs/uploads/" | tr -d '\r' | sed -n 's/^Location: //p')
   send -T "$1" "$location&digest=$digest"
   echo "{\"mediaType\": \"application/vnd.cncf.falco.rulesfile.$2\", \"digest\": \"$digest\", \"size\": $(wc -c < "$1")}"
 }
-tar -czf layer local.yaml
+tar -czf layer $file
 echo '{}' > config
 echo "{\"schemaVersion\": 2, \"config\": $(blob config config.v1+json), \"layers\": [$(blob layer layer.v1+tar.gz)]}" > manifest
 send -T manifest -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "$repository/manifests/5"
@@ -225,7 +225,7 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     fleet.run(r#"mkdir storage; echo '{"token": "any"}' > storage/token"#);
     let files = fleet.serve("python3", &["-m", "http.server", "-b", "127.0.0.1", "-d", &storage, &port], files);
     let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
-    fleet.run(&format!("repository=http://{registry}/v2/team/rules{UPLOAD}"));
+    fleet.run(&format!("file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"));
 
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
     fleet.check(&format!("{push}:5; tiercelctl rules diff 1"), "+- {rule: Local");
@@ -235,4 +235,131 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     fleet.check(&format!("! {push}:6"), "404");
     fleet.run("cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data");
     fleet.check(&format!("! {push}:5"), "the layer does not have the digest");
+}
+
+/// Waits until `/readyz` of the agent contains a text.
+#[track_caller]
+fn wait_for_state(agent: &Agent, text: &str) {
+    let state = || get(agent.status(), "/readyz").map(|(_, body)| body).unwrap_or_default();
+    assert!(wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(), "{text}: {}", state());
+}
+
+#[test]
+fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
+    const TEST: &str = "agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry";
+    let official = std::env::var("TIERCEL_COMPAT_DIR").map(|data| format!("{data}/rules/falco_rules.yaml"));
+    let Some(official) = official.ok().filter(|file| Path::new(file).exists()) else {
+        return skip(TEST, "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/");
+    };
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
+    }
+    let _lock = KernelLock::take().unwrap();
+    let scope = Scope::create("pull").unwrap();
+    let fleet = Fleet::start("pull", 1);
+    let address = free_address().unwrap();
+    let [storage, users, config] = ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
+    let settings = json!({
+        "version": "0.1",
+        "http": {"addr": address},
+        "storage": {"filesystem": {"rootdirectory": storage}},
+        "auth": {"htpasswd": {"realm": "tests", "path": users}},
+    });
+    fs::write(&config, settings.to_string()).unwrap();
+    fleet.run(&format!(
+        r#"od -An -N8 -tx8 /dev/urandom | tr -d ' \n' > password; cp {official} .
+        perl -e 'print "ann:", crypt(`cat password`, q($2b$04$) . "e" x 22)' > users
+        echo "{address},ann,$(cat password)" > credentials
+        rule Local 'spawned_process and proc.args = Local' > local.yaml"#
+    ));
+    let start_registry = || fleet.serve("docker-registry", &["serve", config.to_str().unwrap()], address);
+    let upload = |commands: &str| {
+        let repository = format!("http://{address}/v2/mirror/falcosecurity/rules/falco-rules");
+        let login = "\"Basic $(printf ann:%s $(cat password) | base64)\"";
+        fleet.run(&format!("file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD}"));
+    };
+    let start_agent = |name: &str, files: Vec<_>| {
+        let uplink = Some((fleet.cluster.ingest_addresses(), fleet.pki.issue(Role::Agent, name).unwrap()));
+        Agent::start_with(
+            &fleet.scratch.join(name),
+            &AgentSetup { rules: files, scope: scope.section(), uplink },
+            |config| {
+                config["rules"]["switches"] =
+                    json!([{"disable": {"tag": "T1555"}}, {"enable": {"rule": "Read sensitive file untr*"}}]);
+                config["rules"]["append_output"] =
+                    json!([{"tags": ["T1555"], "formatted_fields": {"by": "%proc.name"}}]);
+                config["rules"]["pull"] = json!({
+                    "artifacts": ["falco-rules:5"], "mirror": format!("{address}/mirror"), "interval": "1s",
+                    "credentials_file": fleet.scratch.join("credentials"),
+                });
+            },
+        )
+        .unwrap()
+    };
+    let read_shadow = |agent: &Agent, rule: &str| {
+        let is_detected = || {
+            scope.command(Path::new("cat")).arg("/etc/shadow").output().unwrap();
+            agent.alerts().into_iter().find(|alert| alert["rule"] == rule)
+        };
+        wait_for(rule, LIMIT, is_detected).unwrap()
+    };
+
+    let registry = start_registry();
+    upload("");
+    let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
+    detect(&agent, "Local", &scope);
+    assert_eq!(read_shadow(&agent, "Read sensitive file untrusted")["output_fields"]["by"], "cat");
+    let rules: Value = serde_json::from_str(&get(agent.status(), "/rules").unwrap().1).unwrap();
+    assert!(rules["inactive"].get("Read sensitive file trusted after startup").is_some(), "{rules}");
+    assert!(agent.alerts().iter().all(|alert| alert["source"] != "internal"), "{:?}", agent.alerts());
+
+    upload("rule Newer >> $file");
+    detect(&agent, "Newer", &scope);
+    upload("echo '- required_engine_version: 99.0.0' >> $file");
+    wait_for_state(&agent, "the last copy is active: the pulled rules are invalid");
+    upload("sed -i '$d' $file");
+
+    drop(registry);
+    agent.terminate().unwrap();
+    agent.restart().unwrap();
+    detect(&agent, "Newer", &scope);
+    wait_for_state(&agent, "the last copy is active: failed to pull");
+    fleet.check("sleep 3; tiercelctl agents list", "degraded");
+
+    let new = start_agent("second", Vec::new());
+    wait_for_state(&new, "the built-in rules are active: failed to pull");
+    assert!(get(new.status(), "/rules").unwrap().1.contains("Sensitive file read by unexpected program"));
+    let _registry = start_registry();
+    detect(&new, "Newer", &scope);
+}
+
+#[test]
+fn agent_detects_and_spools_before_it_has_joined() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip("agent_detects_and_spools_before_it_has_joined", &reason);
+    }
+    let _lock = KernelLock::take().unwrap();
+    let scope = Scope::create("join").unwrap();
+    let fleet = Fleet::start("join", 1);
+    let path = |name: &str| fleet.scratch.join(name);
+    fleet.run("od -An -N16 -tx8 /dev/urandom | tr -d ' \n' > known-token");
+    let settings = json!({"agent_ca": {"cert_file": path("pki/agent-ca.pem"), "key_file": path("pki/agent-ca.key"), "token_file": path("known-token")}});
+    let setup = ClusterSetup { members: 1, webhook: fleet.receiver.url(), rate_per_minute: 60 };
+    let mut cluster = Cluster::start_on(&[Host::loopback()], &path("late"), &fleet.pki, &setup, &settings).unwrap();
+    cluster.node_mut(0).terminate().unwrap();
+
+    // As in a pod whose Secret does not exist yet.
+    let tls = TlsFiles { ca: path("ca.pem"), certificate: path("agent.pem"), key: path("agent.pem") };
+    let uplink = Some((cluster.ingest_addresses(), tls));
+    let setup = AgentSetup { rules: vec![path("local.yaml")], scope: scope.section(), uplink };
+    let join = json!({"server": cluster.api_addresses()[0], "token_file": path("token")});
+    let agent = Agent::start_with(&path("agent"), &setup, |config| config["uplink"]["join"] = join).unwrap();
+    detect(&agent, "Local", &scope);
+    wait_for_state(&agent, "the agent has not joined yet");
+    fleet.run("cp $TIERCEL_CA ca.pem; cp known-token token");
+    wait_for_state(&agent, "failed to join: failed to send request");
+
+    cluster.node_mut(0).restart().unwrap();
+    let stored = || Some(cluster.history(0).ok()?.into_iter().filter(|alert| alert["rule"] == "Local").count());
+    wait_for("the spooled alerts", LIMIT, || stored().filter(|stored| *stored == alerts(&agent, "Local"))).unwrap();
 }

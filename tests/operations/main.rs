@@ -7,4 +7,5 @@ mod import;
 mod lifecycle;
 mod monitoring;
 mod openapi;
+mod proxy;
 mod web;

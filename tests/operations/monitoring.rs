@@ -13,7 +13,7 @@ use regex::Regex;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scratch, WebhookReceiver, default_rules,
-    free_address, get, missing_kernel_support, run_bounded, skip, wait_for,
+    free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -238,4 +238,40 @@ fn alerts_and_dashboards_find_their_metrics() {
         without_data.is_empty().then_some(())
     });
     complete.unwrap_or_else(|error| panic!("{error}:\n{}", without_data.join("\n")));
+}
+
+#[test]
+fn sum_of_events_is_right_whichever_members_are_scraped() {
+    let scratch = Scratch::new("one-exporter").unwrap();
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let webhook = WebhookReceiver::start().unwrap();
+    let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 600 };
+    let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
+    let alert = json!({"rule": "R", "priority": "Notice", "output": "o", "time": jiff::Timestamp::now().to_string()});
+    assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
+    for member in 0..3 {
+        wait_for("the history", METRICS_LIMIT, || cluster.history(member).ok()?.pop()).unwrap();
+    }
+    let sum = |cluster: &Cluster, members: &[usize]| {
+        let pages: String = members.iter().map(|member| cluster.metrics(*member).unwrap()).collect();
+        ["falco_events", "falcosecurity_falcosidekick_falco_events_total"].map(|name| metric_sum(&pages, name))
+    };
+    let leader = cluster.leader().unwrap();
+    let [first, second] = [1, 2].map(|step| (leader + step) % 3);
+    for members in [&[first][..], &[second, first], &[leader, second, first]] {
+        assert_eq!(sum(&cluster, members), [1, 1], "{members:?}");
+    }
+    // Behind a load balancer, each member is the only target.
+    let mut curl = Command::new("curl");
+    curl.args(["-s", "--noproxy", "*", "-H", &format!("Host: {}", cluster.http_input_addresses()[first])]);
+    let page = run_bounded(curl.arg(format!("{}/metrics", cluster.http_input_addresses()[leader])), METRICS_LIMIT);
+    assert_eq!(metric_sum(&String::from_utf8(page.unwrap().stdout).unwrap(), "falco_events"), 1);
+
+    cluster.node_mut(leader).kill().unwrap();
+    assert_eq!(sum(&cluster, &[second, first]), [1, 1], "during the election");
+    cluster.node_mut(leader).restart().unwrap();
+    cluster.wait_until_ready(leader, METRICS_LIMIT).unwrap();
+    assert_eq!(sum(&cluster, &[leader, second, first]), [1, 1], "after the election");
+    cluster.node_mut(first).kill().unwrap();
+    assert_eq!(sum(&cluster, &[leader, second]), [1, 1], "without the member that has exported them");
 }

@@ -1,4 +1,4 @@
-//! REST API and web UI over TLS.
+//! REST API and web UI over TLS, or behind a proxy that ends it.
 //!
 //! Requests need a login, a client certificate or a bearer token. Static files of the web UI need none of them.
 
@@ -21,6 +21,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use actix_web::dev::Server;
+use actix_web::middleware::from_fn;
 use actix_web::{App, HttpResponse, web};
 use serde::Serialize;
 use tiercel_aggregator_config::CurrentConfig;
@@ -60,6 +61,8 @@ pub struct Api {
     pub agent_ca: Option<Arc<AgentCa>>,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
+    /// `notes` of the configuration.
+    pub notes: Arc<[String]>,
 }
 
 impl Api {
@@ -92,7 +95,16 @@ const SETTINGS: Settings =
 pub fn serve(listener: TcpListener, tls: &ServerTls, api: Api) -> io::Result<Server> {
     let api = web::Data::new(api);
     let app = move || App::new().app_data(api.clone()).wrap(server::assets::headers()).configure(routes::register);
-    tiercel_http_server::serve_tls(listener, SETTINGS, tls.web_handshakes(), auth::record_peer, app)
+    tiercel_http_server::serve_tls(listener, SETTINGS, tls.web_handshakes().with_redirect(), auth::record_peer, app)
+}
+
+/// Serves the API without TLS, for a proxy that ends it. Cookies stay secure, so browsers must use HTTPS.
+pub fn serve_proxies(listener: TcpListener, api: Api) -> io::Result<Server> {
+    let api = web::Data::new(api);
+    tiercel_http_server::serve(listener, Settings { key: "listen.api_http", ..SETTINGS }, None, move || {
+        let app = App::new().app_data(api.clone()).wrap(from_fn(auth::require_proxy));
+        app.wrap(server::assets::headers()).configure(routes::register)
+    })
 }
 
 /// Returns a JSON document as response.

@@ -76,6 +76,7 @@ impl TestServer {
         ));
         let tokens = token.map(|token| Token::new("ci", ClientRole::Viewer, token)).into_iter();
         let api = Api {
+            notes: Arc::default(),
             node_name: "aggregator-1".into(),
             view: cluster.clone(),
             operations: cluster.clone(),
@@ -424,7 +425,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
     agent.get(format!("{}/api/v1/status", server.url)).send().await.unwrap_err();
     log.wait_for("rejected connection peer=127.0.0.1:").await;
     log.wait_for("kind=\"wrong_role\"").await;
-    server.operator().get(server.url.replace("https", "http")).send().await.unwrap_err();
+    server.operator().post(server.url.replace("https", "http")).send().await.unwrap_err();
     log.wait_for("kind=\"plaintext\"").await;
     let elsewhere = TestServer::open(0, None);
     let url = server.url.clone();

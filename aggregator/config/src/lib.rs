@@ -67,6 +67,8 @@ pub struct Config {
     pub backups: Option<Schedule>,
     /// Ways to authenticate to the REST API.
     pub api: ApiSettings,
+    /// Warnings for operators, from whoever has written the file.
+    pub notes: Vec<String>,
     /// The whole file.
     pub text: String,
     /// The sections that all members share.
@@ -181,6 +183,8 @@ pub struct Listen {
     pub http_input: String,
     /// REST API and web UI.
     pub api: String,
+    /// The same without TLS.
+    pub api_http: Option<String>,
 }
 
 /// Members and timeouts of the cluster.
@@ -230,6 +234,7 @@ impl Config {
         for warning in &self.warnings {
             warn!(warning = warning.line, "configuration has a warning");
         }
+        self.notes.iter().for_each(|note| warn!(note, "configuration has a note"));
     }
 }
 

@@ -31,6 +31,9 @@ pub(super) struct RawConfig {
     pub(super) backup: Option<RawBackup>,
     #[serde(default)]
     pub(super) api: RawApi,
+    /// Texts that `tiercelctl cluster doctor` and the web UI show as warnings. The chart lists values without effect here.
+    #[serde(default)]
+    pub(super) notes: Vec<String>,
 }
 
 /// The sections of `aggregator.yaml` that all members share. Changes take effect without a restart.
@@ -88,6 +91,8 @@ pub(super) struct RawListen {
     pub(super) http_input: Option<Located<String>>,
     /// REST API and web UI: TLS. Default: 127.0.0.1:2802.
     pub(super) api: Option<Located<String>>,
+    /// The same in plain HTTP, for a proxy that ends TLS. With `api.proxy.addresses`, only for these. Default: none.
+    pub(super) api_http: Option<Located<String>>,
 }
 
 /// HTTP input for Falco and other senders. Custom fields and tags are added to the alerts of agents and of the cluster too.

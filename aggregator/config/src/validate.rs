@@ -119,6 +119,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
             oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),
         },
         agent_ca: raw.agent_ca.map(|ca| KeyPairFiles { certificate: ca.cert_file, key: ca.key_file }),
+        notes: raw.notes,
         text: String::new(),
         shared: Arc::new(shared),
         keys: document.part::<RawConfig>().keys,
@@ -181,8 +182,8 @@ fn node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Do
 }
 
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
-    let raw = [raw.ingest, raw.raft, raw.http_input, raw.api];
-    let defaults = ["127.0.0.1:5050", "127.0.0.1:5051", "127.0.0.1:2801", "127.0.0.1:2802"];
+    let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
+    let defaults = ["127.0.0.1:5050", "127.0.0.1:5051", "127.0.0.1:2801", "127.0.0.1:2802", ""];
     let mut addresses = defaults.map(str::to_owned);
     for (used, address) in addresses.iter_mut().zip(&raw) {
         address.iter().for_each(|address| used.clone_from(&address.value));
@@ -193,8 +194,8 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
         }
         self::address(address, document);
     }
-    let [ingest, raft, http_input, api] = addresses;
-    Listen { ingest, raft, http_input, api }
+    let [ingest, raft, http_input, api, api_http] = addresses;
+    Listen { ingest, raft, http_input, api, api_http: Some(api_http).filter(|address| !address.is_empty()) }
 }
 
 fn address(address: Located<String>, document: &mut Document) -> String {

@@ -63,8 +63,10 @@ pub(super) async fn start(
     let streams = api.streams.clone();
     let input = http_input::serve(listeners.http_input.listener, http_input_tls, input);
     let http_input = spawn(input.context("failed to start HTTP input")?);
+    let api_http = listeners.api_http.map(|it| tiercel_api::serve_proxies(it.listener, api.clone())).transpose();
+    let api_http = api_http.context("failed to start API")?.map(spawn);
     let api = tiercel_api::serve(listeners.api.listener, &ServerTls::new(&credentials, &[Role::Client]), api);
-    let api = spawn(api.context("failed to start API")?);
+    let api = api_http.into_iter().chain([spawn(api.context("failed to start API")?)]).collect();
     agents::report_rule_drift(core.cluster.clone(), core.parser(), spool.clone(), RULE_DRIFT_GRACE, core.stop.clone());
 
     info!(node = identity.node, name, "aggregator started");
@@ -153,6 +155,7 @@ impl Core {
             spool: Some(spool.clone()),
             submitter: Some(self.submitter.clone()),
             credentials: Some(credentials.clone()),
+            cluster: Some(self.cluster.clone()),
         };
         HttpInput { spool: Arc::new(spool.clone()), parser: self.parser(), token, metrics }
     }
@@ -181,6 +184,7 @@ impl Core {
             auth,
             agent_ca,
             streams: StreamPermits::default(),
+            notes: config.notes.as_slice().into(),
         })
     }
 }

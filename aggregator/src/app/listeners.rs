@@ -1,4 +1,4 @@
-//! The four listeners. They are bound before anything else starts, so that an address in use is reported immediately.
+//! The listeners. They are bound before anything else starts, so that an address in use is reported immediately.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -15,6 +15,8 @@ pub(super) struct Listeners {
     pub(super) http_input: Listener,
     /// For the API and the UI.
     pub(super) api: Listener,
+    /// The same without TLS.
+    pub(super) api_http: Option<Listener>,
 }
 
 /// A bound socket and its actual address.
@@ -33,13 +35,15 @@ impl Listeners {
             raft: Listener::bind("raft", &listen.raft)?,
             http_input: Listener::bind("http_input", &listen.http_input)?,
             api: Listener::bind("api", &listen.api)?,
+            api_http: listen.api_http.as_ref().map(|address| Listener::bind("api_http", address)).transpose()?,
         })
     }
 }
 
 impl Listener {
     fn bind(name: &str, address: &str) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind(address).with_context(|| format!("failed to listen on {address} ({name})"))?;
+        let listener =
+            tiercel_http_server::bind(address).with_context(|| format!("failed to listen on {address} ({name})"))?;
         let address = listener.local_addr().with_context(|| format!("failed to read the address of {name}"))?;
         info!(name, %address, "listening");
         Ok(Self { listener, address })

@@ -40,7 +40,7 @@ pub(super) struct Node {
     pub(super) dispatch: Dispatch,
     pub(super) spool: MemorySpool,
     pub(super) http_input: ServerHandle,
-    pub(super) api: ServerHandle,
+    pub(super) api: Vec<ServerHandle>,
     /// Event streams of the API, which end only when this is closed.
     pub(super) streams: StreamPermits,
 }
@@ -70,7 +70,9 @@ impl Node {
         step("commit pending alerts", self.submitter.drain()).await;
         step("record deliveries", self.dispatch.shutdown()).await;
         self.streams.close();
-        step("stop API", self.api.stop(true)).await;
+        for server in self.api {
+            step("stop API", server.stop(true)).await;
+        }
         let cluster = self.cluster;
         step("stop Raft", async { drop(consensus.spawn(async move { cluster.stop().await }).await) }).await;
         let history = self.history;

@@ -55,7 +55,8 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
 fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
-    let member = config.cluster.members.get(&node).cloned().unwrap_or(listen);
+    // In the chart, `node.id` is the number of the pod, also if it has joined with another ID.
+    let member = config.cluster.members.get(&config.node_id.unwrap_or(node)).cloned().unwrap_or(listen);
     for address in [&member.raft, &member.ingest] {
         let everywhere = ["0.0.0.0:", "[::]:"].iter().any(|begin| address.starts_with(begin));
         anyhow::ensure!(

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use actix_web::body::MessageBody;
 use actix_web::dev::{Server, ServiceRequest, ServiceResponse};
 use actix_web::error::ErrorForbidden;
-use actix_web::http::header::{ContentType, ORIGIN};
+use actix_web::http::header::{ContentType, HOST, ORIGIN};
 use actix_web::middleware::{DefaultHeaders, Next, from_fn};
 use actix_web::{App, HttpRequest, HttpResponse, web};
 use rustls::ServerConfig;
@@ -89,6 +89,8 @@ async fn readyz(input: web::Data<HttpInput>, request: HttpRequest) -> HttpRespon
     readiness::answer(&*input.metrics.view, &request)
 }
 
-async fn metrics(input: web::Data<HttpInput>) -> HttpResponse {
-    HttpResponse::Ok().content_type(CONTENT_TYPE).body(input.metrics.render())
+async fn metrics(input: web::Data<HttpInput>, request: HttpRequest) -> HttpResponse {
+    // Other members get it with each probe, so it must be short.
+    let target = request.headers().get(HOST).and_then(|host| host.to_str().ok()).filter(|host| host.len() < 300);
+    HttpResponse::Ok().content_type(CONTENT_TYPE).body(input.metrics.scrape(target.unwrap_or_default()).await)
 }

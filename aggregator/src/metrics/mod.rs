@@ -19,7 +19,7 @@ use tiercel_aggregator_config::{ConfigStatus, CurrentConfig};
 use tiercel_api::{ClusterView, ReplicatedCounters};
 use tiercel_history::{History, HistoryStats};
 use tiercel_notify::{AttemptStats, LATENCY_BUCKETS_SECONDS, Receivers};
-use tiercel_raft::{ClusterStatus, Health, Role, WRITE_BUCKETS_SECONDS};
+use tiercel_raft::{Cluster, ClusterStatus, Health, Role, WRITE_BUCKETS_SECONDS};
 use tiercel_state::{ArchiveProgress, FailureReason, UnixMillis};
 
 use crate::ingest::{AlertSubmitter, IngestStats, MemorySpool};
@@ -40,6 +40,8 @@ pub struct Metrics {
     /// Ingestion from agents.
     pub submitter: Option<AlertSubmitter>,
     pub credentials: Option<Credentials>,
+    /// Decides which member exports the counters that dashboards of Falco add up.
+    pub cluster: Option<Cluster>,
 }
 
 impl std::fmt::Debug for Metrics {
@@ -49,15 +51,24 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Renders all metrics in the Prometheus text format.
-    pub fn render(&self) -> String {
+    /// Returns the metrics in the Prometheus text format. `target` is the address that the client has requested.
+    pub async fn scrape(&self, target: &str) -> String {
+        let has_events = match &self.cluster {
+            Some(cluster) => cluster.claim_export(target).await,
+            None => true,
+        };
+        self.render(has_events)
+    }
+
+    fn render(&self, has_events: bool) -> String {
         let mut exposition = Exposition::default();
         let status = self.view.status();
         let sums = self.view.replicated_counters();
         let history = self.history.stats();
         let series = self.history.series();
         exposition.family(names::BUILD_INFO).sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-        events::write(&mut exposition, &series);
+        exposition.family(names::EXPORTS_EVENTS).sample(&[], u8::from(has_events));
+        events::write(&mut exposition, if has_events { &series } else { &[] });
         write_sums(&mut exposition, &sums);
         write_pending(&mut exposition, &sums);
         write_raft(&mut exposition, &status);
@@ -362,6 +373,7 @@ impl Metrics {
             spool: None,
             submitter: None,
             credentials: None,
+            cluster: None,
         }
     }
 }

@@ -12,7 +12,7 @@ fn rendered() -> String {
     let (directory, history) = testing::history(2);
     let path = directory.path().join("alerts.jsonl");
     let receivers = testing::receivers(&format!("[{{name: audit, mode: notify, file: {{path: {}}}}}]", path.display()));
-    Metrics::fake(&FakeCluster::new(), history, receivers).render()
+    Metrics::fake(&FakeCluster::new(), history, receivers).render(true)
 }
 
 #[track_caller]

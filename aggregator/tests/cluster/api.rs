@@ -19,6 +19,7 @@ pub(crate) fn serve(bench: &Bench, node: u64) -> String {
     let cluster = Arc::new(bench.node(node).cluster.clone());
     let history = bench.node(node).history.clone().unwrap();
     let api = Api {
+        notes: Arc::default(),
         node_name: format!("aggregator-{node}").into(),
         view: cluster.clone(),
         operations: cluster,

@@ -4,6 +4,7 @@
 //!
 //! ```yaml
 //! channel: channel                        # the option with the same value
+//! rules: copy switches                    # the same, also if it looks like a template or a secret
 //! brokers: list brokers                   # the option with a list; the setting can have commas
 //! customheaders: map headers              # the option with keys and values; the setting can be `a:b,c:d`
 //! templatedfields: template fields        # the same with Go templates of values, which become templates of Jinja
@@ -211,6 +212,7 @@ impl Converter {
         match verb {
             "-" => self.leave_out(&setting.path, rest),
             "secret" => self.secret(option, setting, about, target),
+            "copy" => set(target, option, setting.value.clone()),
             "map" => self.map(option, setting, target),
             "template" => self.templates(option, setting, target),
             "event" => self.message(option, setting, Dot::Event, target),
@@ -320,6 +322,11 @@ impl Converter {
         set(target, option, file.display().to_string().into());
     }
 
+    /// Sets an option to the path of a file with this content, which is a part of the setting at `path`.
+    pub(super) fn add_secret(&mut self, option: &str, path: &str, content: &str, target: &mut Value) {
+        self.secret(option, &Section { path: path.to_owned(), ..Section::root(&content.into()) }, "", target);
+    }
+
     /// Returns whether the result refers to files with secrets.
     pub(super) fn has_secrets(&self) -> bool {
         !self.secrets.is_empty()
@@ -347,7 +354,8 @@ impl Converter {
         if is_taken { self.free_name(&format!("{name}-2")) } else { file }
     }
 
-    /// Lists all settings that were not read. `reasons` has one for each top level, or `else`.
+    /// Lists all settings that were not read. `reasons` has one for each top level, or `else`. With `suggests`, it gets
+    /// the most similar name.
     pub(super) fn leave_out_rest(&mut self, section: &Section<'_>, reasons: &Value) {
         let path = section.path.to_ascii_lowercase();
         if is_empty(section.value) || self.used.contains(&path) {
@@ -360,8 +368,24 @@ impl Converter {
         } else {
             let top = path.split(['.', '[']).next().unwrap_or_default();
             let reason = reasons[top].as_str().or(reasons["else"].as_str()).unwrap_or(NO_EQUIVALENT);
-            self.leave_out(&section.path, reason);
+            let similar = self.similar(&path).filter(|_| reasons["suggests"] == true);
+            self.leave_out(
+                &section.path,
+                &format!("{reason}{}", similar.map(|it| format!("; did you mean {it}?")).unwrap_or_default()),
+            );
         }
+    }
+
+    fn similar(&self, path: &str) -> Option<String> {
+        let (parent, name) = path.split_at(path.rfind('.').map_or(0, |dot| dot + 1));
+        let siblings = self.known.iter().filter_map(|known| known.strip_prefix(parent)?.split('.').next());
+        let siblings: Vec<_> = siblings.filter(|sibling| *sibling != name && *sibling != "else").collect();
+        tiercel_config::closest(name, &siblings).map(str::to_owned)
+    }
+
+    /// Returns a line for each reason why settings were not converted.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        self.left_out.iter().map(|(reason, paths)| format!("{}: {reason}", paths.join(", ")))
     }
 
     /// Describes what a person has to do. Never contains a value, because it may be a secret.
@@ -377,9 +401,7 @@ impl Converter {
         if !self.left_out.is_empty() {
             text.push_str("Not imported:\n");
         }
-        for (reason, paths) in &self.left_out {
-            text.push_str(&format!("  {}: {reason}\n", paths.join(", ")));
-        }
+        text.extend(self.notes().map(|note| format!("  {note}\n")));
         text
     }
 }

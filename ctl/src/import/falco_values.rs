@@ -1,54 +1,62 @@
-//! Converts the values of Falco's Helm chart to those of our chart, which does the same when it is installed with them.
+//! Converts the values of Falco's Helm chart to those of our chart. The pods of the chart do so at their start.
+
+use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, has, rules, set};
-use super::{falcosidekick, parse};
+use super::converter::{Converter, Section, rules, set, text};
+use super::{falco_rules, falcosidekick, merge, parse};
 
 /// The Secret with the files that the receivers need.
 const SECRET: &str = "tiercel-receivers";
 
-/// Values that have the same meaning in our chart.
-const UNCHANGED: [&str; 10] = [
-    "images",
-    "customRules",
-    "ruleBundles",
-    "agent",
-    "aggregator",
-    "ingress",
-    "httpRoute",
-    "certificates",
-    "networkPolicy",
-    "monitoring",
+/// The variable of falcosidekick-ui with `NAME:PASSWORD`.
+const USER_VARIABLE: &str = "FALCOSIDEKICK_UI_USER";
+
+/// Values with sockets of CRI, each with one of Falco's defaults. These stay in use beside another socket.
+const CRI_SOCKETS: [(&str, &str); 7] = [
+    ("collectors.containerEngine.engines.cri.sockets", "/run/containerd/containerd.sock"),
+    ("collectors.containerEngine.engines.containerd.sockets", "/run/k3s/containerd/containerd.sock"),
+    ("collectors.containerd.socket", "/run/containerd/containerd.sock"),
+    ("collectors.crio.socket", "/run/crio/crio.sock"),
+    ("containerd.socket", "/run/containerd/containerd.sock"),
+    ("crio.socket", "/run/crio/crio.sock"),
+    ("falco.container_engines.cri.sockets", "/run/host-containerd/containerd.sock"),
 ];
 
-pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
-    let table = parse(include_str!("../../../deploy/helm/tiercel/falco-values.yaml"))?;
-    let source = parse(text)?;
+/// `variables` are those in the Secrets of falcosidekick, if the chart runs the conversion.
+pub(super) fn convert(
+    text: &str,
+    variables: Option<Vec<(String, String)>>,
+    converter: &mut Converter,
+) -> anyhow::Result<Value> {
+    let table = parse(include_str!("falco_values.yaml"))?;
+    let mut source = parse(text)?;
+    if source["falcosidekick"]["enabled"] == false {
+        let mut rest = source["falcosidekick"].take();
+        rest["enabled"].take();
+        rest["fullfqdn"].take();
+        converter.leave_out_rest(
+            &Section { path: "falcosidekick".to_owned(), ..Section::root(&rest) },
+            &json!({"else": "`falcosidekick.enabled` is false"}),
+        );
+    }
     let values = Section::root(&source);
     let mut target = json!({});
-    for own in UNCHANGED.iter().filter_map(|name| values.get(name)) {
-        set(&mut target, &own.path, own.value.clone());
-    }
+    objects(&values, converter, &mut target)?;
     converter.apply(&table, &values, &mut target);
-    // The converter skips empty values, but this one selects the port.
-    if source["falco"]["grpc"]["unixSocketPath"] == "" {
-        set(&mut target, "agent.config.outputs.grpc.listen", "0.0.0.0:5060".into());
-    }
-    convert_ingress(&source["falcosidekick"]["webui"]["ingress"], converter, &mut target);
-    if let Some(config) = values.get("falcosidekick.config").filter(|_| source["falcosidekick"]["enabled"] == false) {
-        converter.leave_out(&config.path, "`falcosidekick.enabled` is false");
-    } else if let Some(config) = values.get("falcosidekick.config") {
-        let config = falcosidekick::convert_section(&Section::root(config.value), converter);
-        for section in Section::root(&config).children() {
-            set(&mut target, &format!("aggregator.config.{}", section.path), section.value.clone());
-        }
-        if converter.has_secrets() {
-            set(&mut target, "aggregator.secretName", SECRET.into());
-        }
-    }
-    if let Some(user) = values.get("falcosidekick.webui.user") {
-        converter.leave_out(&user.path, "it contains a password; pass it to `helm install` with `--set`");
+    falco_rules::convert(&values, converter, &mut target);
+    outputs(&values, converter, &mut target);
+    plugins(&values, converter, &mut target);
+    sockets(&values, converter, &mut target);
+    notifications(&values, variables, converter, &mut target);
+    for name in parse(include_str!("../../../deploy/helm/tiercel/values.yaml"))?
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name)
+    {
+        converter.take(&values, name).into_iter().for_each(|own| merge(&mut target, json!({name: own.value})));
     }
     for (name, rule) in rules(&table) {
         let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else { continue };
@@ -57,20 +65,213 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
         }
         converter.mark(&section);
     }
-    converter.leave_out_rest(&values, &json!({"else": "unknown value"}));
+    converter.leave_out_rest(&values, &json!({"else": "unknown value", "suggests": true}));
     Ok(target)
 }
 
-/// Falco's chart has lists where ours has one host.
-fn convert_ingress(ingress: &Value, converter: &mut Converter, target: &mut Value) {
-    for (name, value) in
-        [("ingress.host", &ingress["hosts"][0]["host"]), ("ingress.tlsSecretName", &ingress["tls"][0]["secretName"])]
+/// Does what the templates of the chart do.
+fn objects(values: &Section<'_>, converter: &mut Converter, target: &mut Value) -> anyhow::Result<()> {
+    for (from, to) in rules(&parse(include_str!("../../../deploy/helm/tiercel/falco-values.yaml"))?) {
+        converter.take(values, from.split(".0.").next().unwrap_or(from));
+        let find = |tree: &Value, path: &str| tree.pointer(&format!("/{}", path.replace('.', "/"))).cloned();
+        let Some(mut value) = find(values.value, from).filter(|value| !is_unset(value)) else { continue };
+        if let (Some(Value::Array(before)), Value::Array(items)) = (find(target, &text(to)), &mut value) {
+            items.retain(|item| !before.contains(item));
+            items.splice(..0, before);
+        }
+        set(target, &text(to), value);
+    }
+    let webui = &values.value["falcosidekick"]["webui"];
+    let hosts = &webui["ingress"]["hosts"];
+    if hosts.get(1).is_some() || hosts[0]["paths"][0]["path"].as_str().is_some_and(|path| path != "/") {
+        converter.leave_out("falcosidekick.webui.ingress.hosts", "the web UI is at / of the first host");
+    }
+    if webui["redis"]["storageEnabled"] == false {
+        merge(target, json!({"aggregator": {"replicas": 1, "persistence": {"enabled": false}}}));
+    }
+    // The converter skips empty values, but this one selects the port.
+    if values.value["falco"]["grpc"]["unixSocketPath"] == "" {
+        set(target, "agent.config.outputs.grpc.listen", "[::]:5060".into());
+    }
+    Ok(())
+}
+
+fn is_unset(value: &Value) -> bool {
+    [json!(null), json!(false), json!(""), json!([]), json!({})].contains(value)
+}
+
+fn outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let mut take = |path: &str| converter.take(values, &format!("falco.{path}")).map(|value| value.text());
+    let is_json = target["agent"]["config"]["outputs"]["stdout"]["format"] == "json";
+    let format = if is_json { "json" } else { "text" };
+    let [file, program, http] =
+        ["file", "program", "http"].map(|it| take(&format!("{it}_output.enabled")).is_some_and(|it| it == "true"));
+    // The root directory is read-only.
+    let path =
+        Path::new("/var/lib/tiercel").join(take("file_output.filename").unwrap_or_else(|| "events.txt".to_owned()));
+    let (command, url) = (take("program_output.program"), take("http_output.url"));
+    let mut options = json!({"enabled": true, "format": format, "url": url});
+    take("http_output.ca_bundle")
+        .into_iter()
+        .chain(take("http_output.ca_cert"))
+        .for_each(|ca| options["ca_file"] = ca.into());
+    let is_mutual = take("http_output.mtls").is_some_and(|it| it == "true");
+    for (name, option, default) in
+        [("client_cert", "cert_file", "client.crt"), ("client_key", "key_file", "client.key")]
     {
-        if value.is_string() && !has(target, name) {
-            set(target, name, value.clone());
+        let file = take(&format!("http_output.{name}")).unwrap_or_else(|| format!("/etc/falco/certs/client/{default}"));
+        if is_mutual {
+            options[option] = file.into();
         }
     }
-    if ingress["hosts"].get(1).is_some() {
-        converter.leave_out("falcosidekick.webui.ingress.hosts", "only the first one is used");
+    let mut outputs = json!({});
+    if file {
+        outputs["file"] = json!({"enabled": true, "format": format, "path": path});
+    }
+    if let Some(command) = command.filter(|_| program) {
+        outputs["program"] = json!({"enabled": true, "format": format, "command": command});
+        converter.leave_out("falco.program_output.program", "it finds only BusyBox in the image, without jq and curl");
+    }
+    // With falcosidekick, Falco's chart replaces the URL.
+    let own_host = format!("//{}-falcosidekick", values.value["release"].as_str().unwrap_or("falco"));
+    let is_replaced = values.value["falcosidekick"]["enabled"] == true;
+    match url.filter(|_| http) {
+        Some(url) if !is_replaced && !url.contains(&own_host) => outputs["http"] = options,
+        Some(_) => converter.leave_out("falco.http_output.url", "the agents send their alerts to the aggregators"),
+        None if http && !is_replaced => converter.leave_out("falco.http_output.enabled", "there is no URL"),
+        None => {}
+    }
+    if outputs != json!({}) {
+        merge(target, json!({"agent": {"config": {"outputs": outputs}}}));
+    }
+}
+
+fn plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let entries = converter.take(values, "falco.plugins").map(|plugins| plugins.children()).unwrap_or_default();
+    for name in converter.take(values, "falco.load_plugins").iter().flat_map(Section::list) {
+        let entry = entries.iter().find(|entry| entry.value["name"] == *name);
+        let get = |path: &str| Some(entry?.get(path)?.text());
+        let path = format!("falco.plugins[{name}]");
+        match &*name {
+            "json" => {}
+            "k8saudit" => {
+                let source = get("open_params").unwrap_or_else(|| "http://:9765/k8s-audit".to_owned());
+                let config = entry.and_then(|entry| entry.get("init_config"));
+                let config =
+                    config.map(|it| it.value.as_str().and_then(|text| parse(text).ok()).unwrap_or(it.value.clone()));
+                let certificate = config.as_ref().and_then(|config| config["sslCertificate"].as_str());
+                set(
+                    target,
+                    "agent.config.kubernetes_audit",
+                    audit(&source, certificate.unwrap_or("/etc/falco/falco.pem")),
+                );
+            }
+            "container" | "k8smeta" => converter.leave_out(&path, "set `collectors`"),
+            _ => converter.leave_out(&path, "not supported"),
+        }
+    }
+}
+
+fn audit(source: &str, certificate: &str) -> Value {
+    let Some((scheme @ ("http" | "https"), address)) = source.trim().split_once("://") else {
+        return json!({"file": source.trim().trim_start_matches("tail://")});
+    };
+    let (host, path) = address.split_once('/').unwrap_or((address, ""));
+    let listen = if host.starts_with(':') { format!("[::]{host}") } else { host.to_owned() };
+    let mut webhook = json!({"listen": listen, "path": format!("/{path}")});
+    if scheme == "https" {
+        webhook["tls"] = json!({"cert_file": certificate, "key_file": certificate});
+    }
+    json!({"webhook": webhook})
+}
+
+fn sockets(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let given: Vec<String> =
+        CRI_SOCKETS.iter().filter_map(|(path, _)| converter.take(values, path)).flat_map(|it| it.list()).collect();
+    let mut all: Vec<&str> = Vec::new();
+    for socket in given.iter().map(String::as_str).chain(CRI_SOCKETS.map(|(_, default)| default)) {
+        if !all.contains(&socket) {
+            all.push(socket);
+        }
+    }
+    if given.iter().any(|socket| CRI_SOCKETS.iter().all(|(_, default)| default != socket)) {
+        set(target, "agent.config.containers.sockets.cri", all.into());
+    }
+}
+
+/// As in the chart of falcosidekick, `extraEnv` comes before the Secret, and that before `config`.
+fn notifications(
+    values: &Section<'_>,
+    variables: Option<Vec<(String, String)>>,
+    converter: &mut Converter,
+    target: &mut Value,
+) {
+    let is_chart = variables.is_some();
+    let (users, variables): (Vec<_>, Vec<_>) =
+        variables.into_iter().flatten().partition(|(name, _)| name.starts_with("FALCOSIDEKICK_UI_"));
+    let user = converter.take(values, "falcosidekick.webui.user").map(|user| user.text());
+    let user = users.into_iter().find(|(name, _)| name == USER_VARIABLE).map(|(_, user)| user).or(user);
+    let has_secret = converter.take(values, "falcosidekick.webui.existingSecret").is_some();
+    match user.as_ref().and_then(|user| user.trim_end().split_once(':')).filter(|(_, password)| !password.is_empty()) {
+        Some((name, password)) => {
+            set(target, "aggregator.config.api.admin_name", name.into());
+            converter.add_secret(
+                "aggregator.config.api.admin_password_file",
+                "falcosidekick.webui.user",
+                password,
+                target,
+            );
+        }
+        None if user.is_some() || has_secret => {
+            converter.leave_out("falcosidekick.webui.user", "expected NAME:PASSWORD")
+        }
+        None => {}
+    }
+
+    let mut config = converter.take(values, "falcosidekick.config").map_or_else(|| json!({}), |it| it.value.clone());
+    let value = |it: &Value| it["value"].as_str().map(str::to_owned).or_else(|| std::env::var(text(&it["name"])).ok());
+    let extra = config["extraEnv"].take();
+    let extra = extra.as_array().into_iter().flatten().filter_map(|it| Some((text(&it["name"]), value(it)?)));
+    let mut first = falcosidekick::environment(variables, converter);
+    // Other variables, such as those for a proxy, are passed to the aggregators.
+    merge(&mut first, falcosidekick::environment(extra.collect(), &mut Converter::new(Path::new(""))));
+    if is_chart {
+        config["existingSecret"].take();
+    }
+    for name in ["listenaddress", "listenport", "tlsserver"] {
+        let server = config[name].take();
+        if server["deploy"] == true {
+            converter.leave_out(
+                "falcosidekick.config.tlsserver",
+                "agents always use TLS; set `aggregator.config.http_input.tls`",
+            );
+        }
+    }
+    if config["aws"]["rolearn"].as_str().is_some_and(|role| !role.is_empty()) && config["aws"]["useirsa"] != false {
+        config["aws"]["useirsa"] = true.into();
+        set(
+            target,
+            "aggregator.serviceAccountAnnotations",
+            json!({"eks.amazonaws.com/role-arn": config["aws"]["rolearn"]}),
+        );
+        converter.leave_out("aws.rolearn", "the role must now trust the service account NAME-aggregator");
+    }
+    // Names differ in case, and the first one counts.
+    let mut merged = first.clone();
+    [config, first].into_iter().for_each(|part| merge(&mut merged, part));
+    let converted = falcosidekick::convert_section(&Section::root(&merged), converter);
+    let has_receivers =
+        converted["receivers"].as_array().is_some_and(|all| all.iter().any(|it| it["name"] != "discard"));
+    let has_own = values.get("aggregator.config.receivers").is_some();
+    if has_receivers && has_own {
+        converter.leave_out("falcosidekick.config", "`aggregator.config.receivers` replaces its outputs");
+    }
+    for section in Section::root(&converted).children() {
+        if has_receivers && !has_own || !["route", "receivers"].contains(&&*section.path) {
+            set(target, &format!("aggregator.config.{}", section.path), section.value.clone());
+        }
+    }
+    if converter.has_secrets() && !is_chart {
+        set(target, "aggregator.secretName", SECRET.into());
     }
 }

@@ -37,8 +37,8 @@ static TABLE: LazyLock<Value> = LazyLock::new(|| parse(include_str!("falcosideki
 
 pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
     let source = match input {
-        Input::Variables(variables) => environment(variables, converter)?,
-        Input::Text(text) if is_environment(&text) => environment(variables(&text)?, converter)?,
+        Input::Variables(variables) => only_environment(variables, converter)?,
+        Input::Text(text) if is_environment(&text) => only_environment(variables(&text)?, converter)?,
         Input::Text(text) => parse(&text)?,
     };
     let names = ["general", "outputs", "providers"].into_iter().flat_map(|part| rules(&TABLE[part]));
@@ -75,8 +75,13 @@ fn variables(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     pairs.collect()
 }
 
+fn only_environment(variables: Vec<(String, String)>, converter: &mut Converter) -> anyhow::Result<Value> {
+    let source = Some(environment(variables, converter)).filter(|source| *source != json!({}));
+    source.context("found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL")
+}
+
 /// Puts variables into the structure of the YAML file.
-fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> anyhow::Result<Value> {
+pub(super) fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> Value {
     let mut paths: Vec<String> = rules(&TABLE["general"]).map(|(name, _)| name.to_owned()).collect();
     paths.extend(CLIENT_FILES.map(|(setting, ..)| setting.to_owned()));
     paths.push("mutualtlsfilespath".to_owned());
@@ -91,11 +96,7 @@ fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> a
             None => converter.leave_out(&name, "unknown variable"),
         }
     }
-    anyhow::ensure!(
-        source != json!({}),
-        "found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL"
-    );
-    Ok(source)
+    source
 }
 
 /// Joins address and port, and removes certificates that falcosidekick does not use.

@@ -5,6 +5,7 @@
 
 mod alertmanager;
 mod converter;
+mod falco_rules;
 mod falco_values;
 mod falcosidekick;
 mod go_template;
@@ -42,6 +43,14 @@ pub(crate) struct ImportArguments {
     /// Write aggregator.yaml and the files with secrets to this directory, instead of printing.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "secrets_dir")]
     output_dir: Option<PathBuf>,
+
+    /// For falco-values: produce only agent.yaml or aggregator.yaml, as the pods of the chart do.
+    #[arg(long, value_parser = ["agent", "aggregator"], requires = "variables")]
+    program: Option<String>,
+
+    /// For falco-values: directory with the keys of the Secrets that `existingSecret` names.
+    #[arg(long, value_name = "DIRECTORY")]
+    variables: Option<PathBuf>,
 }
 
 /// Program whose configuration can be imported.
@@ -64,15 +73,24 @@ enum Input {
 
 /// Prints the converted configuration to standard output, and what is left to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    let ImportArguments { source, file, secrets_dir, base, output_dir } = arguments;
+    let ImportArguments { source, file, secrets_dir, base, output_dir, program, variables } = arguments;
     let name = file.display().to_string();
     let mut converter = Converter::new(output_dir.as_ref().unwrap_or(secrets_dir));
     let input = if file.is_dir() { Input::Variables(read_variables(file)?) } else { Input::Text(read(file)?) };
     let mut config = base.as_ref().map_or_else(|| Ok(json!({})), |base| parse(&read(base)?))?;
-    merge(&mut config, convert(*source, input, &mut converter).with_context(|| format!("failed to import {name}"))?);
+    let variables = variables.as_deref().map(read_variables).transpose()?;
+    let mut converted =
+        convert(*source, input, variables, &mut converter).with_context(|| format!("failed to import {name}"))?;
+    if let Some(program) = program {
+        converted = Some(converted[program]["config"].take()).filter(Value::is_object).unwrap_or_else(|| json!({}));
+    }
+    if program.as_deref() == Some("aggregator") {
+        converted["notes"] = converter.notes().map(|note| format!("Helm values of Falco: {note}")).collect();
+    }
+    merge(&mut config, converted);
     if let Some(directory) = output_dir {
         converter.write_secrets()?;
-        let path = directory.join("aggregator.yaml");
+        let path = directory.join(format!("{}.yaml", program.as_deref().unwrap_or("aggregator")));
         std::fs::write(&path, yaml(&config)?).with_context(|| format!("failed to write {}", path.display()))?;
     } else if output.is_data() {
         output.data(&config)?;
@@ -100,10 +118,15 @@ fn merge(target: &mut Value, other: Value) {
     }
 }
 
-fn convert(source: ImportSource, input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
+fn convert(
+    source: ImportSource,
+    input: Input,
+    variables: Option<Vec<(String, String)>>,
+    converter: &mut Converter,
+) -> anyhow::Result<Value> {
     match (source, wrappers::unwrap(input, converter)?) {
         (ImportSource::Falcosidekick, input) => falcosidekick::convert(input, converter),
-        (ImportSource::FalcoValues, Input::Text(text)) => falco_values::convert(&text, converter),
+        (ImportSource::FalcoValues, Input::Text(text)) => falco_values::convert(&text, variables, converter),
         (ImportSource::Alertmanager, Input::Text(text)) => alertmanager::convert(&text, converter),
         (_, Input::Variables(_)) => bail!("expected a YAML file, found environment variables"),
     }

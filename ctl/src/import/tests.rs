@@ -8,7 +8,7 @@ use super::converter::Converter;
 use super::{Input, yaml};
 
 fn convert(source: ImportSource, text: &str, converter: &mut Converter) -> anyhow::Result<serde_json::Value> {
-    super::convert(source, Input::Text(text.to_owned()), converter)
+    super::convert(source, Input::Text(text.to_owned()), None, converter)
 }
 
 /// Looks like a secret of a service.

@@ -1,14 +1,24 @@
-# Values of Falco's chart are accepted too: `helm install` shows those that have no effect. See docs/kubernetes.md.
+# Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/kubernetes.md.
 
 # The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart.
 # `localhost` is for images of `make packages` that were imported on each node.
-images: {registry: localhost, tag: "", pullPolicy: IfNotPresent}
+images:
+  registry: localhost
+  tag: ""
+  # Pods run only on these nodes.
+  architectures: [amd64]
+  pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # Prefix of all names. Default: the name of the release.
 fullnameOverride: ""
+namespaceOverride: ""
 
-# Rule files by name, loaded after the built-in rules:
+# `builtin`, or `falco` for the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml).
+# `auto` is `falco` if there are `customRules` or other values of Falco's chart.
+rules: auto
+
+# Rule files by name, loaded after these:
 #   customRules:
 #     shop.yaml: |-
 #       - rule: ...
@@ -35,11 +45,14 @@ agent:
   podAnnotations: {}
   podLabels: {}
   env: []
+  envFrom: []
   volumes: []
   volumeMounts: []
+  # Further Services, each with `name` and the keys of `spec`.
+  services: []
 
 aggregator:
-  # 1, 3 or 5; three tolerate the failure of one. It cannot be changed after the installation.
+  # 1, 3 or 5; three tolerate the failure of one. Before you reduce it, remove members from the cluster.
   replicas: 3
   # Keys of aggregator.yaml, such as `route` and `receivers`. By default, notifications are printed to the log.
   config: {}
@@ -65,12 +78,15 @@ aggregator:
   # Service of the web UI, of the REST API and of the input for Falco.
   service: {type: ClusterIP, annotations: {}}
 
-# The web UI. The aggregators use HTTPS.
+# A Service of only the web UI, with the name of falcosidekick-ui: RELEASE-falcosidekick-ui.
+uiService: {enabled: false, type: ClusterIP, port: 2802, nodePort: 30282, annotations: {}}
+
+# The web UI behind a proxy that ends TLS, which logins need.
 ingress:
   enabled: false
   className: ""
   host: ""
-  annotations: {nginx.ingress.kubernetes.io/backend-protocol: HTTPS}
+  annotations: {}
   # Secret with the certificate for the host.
   tlsSecretName: ""
 httpRoute: {enabled: false, parentRefs: [], host: ""}
@@ -79,9 +95,11 @@ httpRoute: {enabled: false, parentRefs: [], host: ""}
 certificates: {create: true, trustDomain: tiercel}
 
 # Certificates of Falco's gRPC API on port 5060 of the agents, in PEM, or a Secret with ca.crt, server.crt and server.key.
-certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}}
+# They are in /etc/falco/certs, and those for `falco.http_output.mtls` in its directory `client`.
+certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}, existingClientSecret: "", client: {crt: "", key: ""}}
 
-networkPolicy: {enabled: true}
+# `proxies` are the peers that can reach the web UI without TLS, as in `from` of a NetworkPolicy. Default: all.
+networkPolicy: {enabled: true, proxies: []}
 
 # For the Prometheus Operator and the sidecar of Grafana. `labels` are those that they select.
 monitoring:

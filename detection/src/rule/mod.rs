@@ -31,7 +31,7 @@ use crate::output::Format;
 pub const ENGINE_VERSION: &str = "0.62.0";
 
 /// A rule file. The caller reads it from disk.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleFile {
     /// File name, for messages.
     pub name: String,

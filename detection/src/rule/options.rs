@@ -74,10 +74,11 @@ pub enum Selector {
 }
 
 impl Selector {
-    fn selects(&self, name: &str, tags: &[String]) -> bool {
+    /// Returns whether it selects a rule with this name and these tags.
+    pub fn selects(&self, name: &str, tags: &[impl AsRef<str>]) -> bool {
         match self {
             Self::Name(pattern) => matches_wildcard(pattern, name),
-            Self::Tag(tag) => tags.contains(tag),
+            Self::Tag(tag) => tags.iter().any(|known| known.as_ref() == tag),
         }
     }
 }

@@ -11,11 +11,14 @@ pub struct Proxies(Matcher);
 
 impl Proxies {
     /// Sets the proxy of a client: the given one, or that of the environment. Servers on the loopback interface and those
-    /// with link-local addresses, such as the metadata services of clouds, are always requested directly.
+    /// with link-local addresses, such as the metadata services of clouds, are always requested directly. So are Services of
+    /// Kubernetes, unless the proxy is given.
     pub fn configure(builder: ClientBuilder, server: &Url, proxy_url: Option<Url>) -> (ClientBuilder, Self) {
         match proxy_url {
             _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build())),
-            None if is_excluded(server, &no_proxy()) => (builder.no_proxy(), Self(Matcher::builder().build())),
+            None if is_service(server) || is_excluded(server, &no_proxy()) => {
+                (builder.no_proxy(), Self(Matcher::builder().build()))
+            }
             None => (builder, Self(Matcher::from_env())),
             Some(url) => {
                 let matcher = Matcher::builder().all(url.as_str()).build();
@@ -53,6 +56,10 @@ fn is_local(url: &Url) -> bool {
             IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
             IpAddr::V6(address) => address.is_loopback(),
         })
+}
+
+fn is_service(url: &Url) -> bool {
+    host(url).trim_end_matches(".cluster.local").ends_with(".svc")
 }
 
 fn host(url: &Url) -> &str {

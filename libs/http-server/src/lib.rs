@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::Duration;
 
 use actix_http::{HttpService, Protocol, Request};
@@ -45,6 +45,21 @@ pub struct Settings {
 
 /// A TLS connection after its handshake.
 pub type TlsConnection = TlsStream<TcpStream>;
+
+/// Opens a listener. `[::]` accepts IPv4 too, also on a kernel without IPv6.
+///
+/// # Errors
+/// If the address is invalid or in use.
+pub fn bind(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    /// `EAFNOSUPPORT` of Linux.
+    const NO_IPV6: i32 = 97;
+    TcpListener::bind(&address).or_else(|error| match address.to_socket_addrs()?.next() {
+        Some(any) if any.ip().is_unspecified() && error.raw_os_error() == Some(NO_IPV6) => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, any.port()))
+        }
+        Some(_) | None => Err(error),
+    })
+}
 
 /// Serves an application until the returned server is stopped, with TLS if `tls` is set.
 ///

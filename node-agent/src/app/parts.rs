@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use tiercel_detection::{OutputContext, RuleSet};
+use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::supervision::Supervision;
@@ -16,7 +17,7 @@ use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
 use crate::input::{Input, kernel_options};
 use crate::outputs::Outputs;
-use crate::rules::{self, Bundles, LoadedRules, RuleLoader, RuleWatch};
+use crate::rules::{self, Artifacts, Bundles, LoadedRules, Pulled, RuleLoader, RuleWatch};
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
 use crate::uplink::{self, Fallback, SpoolOptions, UplinkHandle};
 use crate::{memory, status};
@@ -39,6 +40,7 @@ pub(super) struct RuleSources {
     pub(super) loader: RuleLoader,
     pub(super) watch: RuleWatch,
     pub(super) bundles: Option<Bundles>,
+    pub(super) pulled: watch::Receiver<Pulled>,
 }
 
 pub(super) struct Parts {
@@ -100,11 +102,14 @@ impl Parts {
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::of(&config.rules);
     let recorded = rules::recorded_by(&config.capture.source);
+    let artifacts = config.rules.pull.clone().map(|pull| Artifacts::open(pull, config.state_directory()).start());
+    let mut pulled = artifacts.transpose()?.unwrap_or_else(|| watch::channel(Pulled::Unused).1);
     let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory())
+        .with_pulled(pulled.borrow_and_update().clone())
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
     let mut bundles = config.bundles.clone().map(Bundles::new);
     let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
-    Ok((rules, RuleSources { loader, watch, bundles }))
+    Ok((rules, RuleSources { loader, watch, bundles, pulled }))
 }
 
 fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
@@ -138,13 +143,14 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         aggregators: config.aggregators.clone(),
         server_name: config.server_name.clone(),
         tls: config.tls.clone(),
+        join: config.join.clone(),
         spool: SpoolOptions { directory: config.spool.directory.clone(), bytes_max: config.spool.max_size },
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         boot_id: boot_id.trim().to_owned(),
         kernel_release: kernel.release().to_string_lossy().into_owned(),
     };
     let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
-    if let Err(error) = handle.verify_certificate() {
+    if let Some(Err(error)) = handle.verify_certificate().filter(|_| config.join.is_none()) {
         error!(%error, "alerts are kept in the spool until the certificate is replaced");
     }
     info!(aggregators = config.aggregators.join(","), spool = %config.spool.directory.display(), "started uplink");

@@ -71,11 +71,12 @@ impl Running {
         if let Some((snapshots, metrics)) = config.snapshots.clone().zip(metrics) {
             status::start_snapshots(snapshots, metrics.clone(), context.clone(), detect.clone().recipient())?;
         }
-        let RuleSources { loader, watch, bundles } = rule_sources;
+        let RuleSources { loader, watch, bundles, pulled } = rule_sources;
         let reloader = Reloader {
             config_source,
             loader,
             bundles: bundles.zip(uplink.as_ref().map(UplinkHandle::bundles)),
+            pulled,
             watch,
             context,
             state: supervision.rules.clone(),

@@ -3,17 +3,16 @@
 use std::io::Write as _;
 
 use tiercel_agent::config::{CaptureSource, Config, Scope};
-use tiercel_agent::rules;
 use tiercel_tls::{Credentials, Role, check_validity, https_config};
 
-use super::{ConfigArguments, stdout};
+use super::{ConfigArguments, load_rules, stdout};
 
 /// Prints a summary. Returns false if a rule is invalid, and an error if a certificate is.
 pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let config = arguments.load()?;
     check_certificates(&config)?;
-    let loaded = rules::load_for(&config.rules, rules::recorded_by(&config.capture.source))?;
+    let loaded = load_rules(&config)?;
     if loaded.report.errors().chain(loaded.report.warnings()).next().is_some() {
         writeln!(out, "{}", loaded.report)?;
     }
@@ -36,7 +35,7 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    if let Some(uplink) = &config.uplink {
+    if let Some(uplink) = config.uplink.as_ref().filter(|uplink| uplink.join.is_none()) {
         Credentials::load(uplink.tls.clone(), Role::Agent)?.verify(None)?;
     }
     if let Some(tls) = config.kubernetes_audit.webhook.as_ref().and_then(|webhook| webhook.tls.as_ref()) {

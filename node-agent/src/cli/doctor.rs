@@ -6,7 +6,6 @@ use std::io::Write as _;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use tiercel_agent::capture::{HookState, KernelOptions, KernelSource, RequiredSyscalls, Source};
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
-use tiercel_agent::rules;
 
 use super::{ConfigArguments, stdout};
 
@@ -32,7 +31,7 @@ const RING_BYTES: u32 = 128 << 10;
 /// Prints a table with the hooks that the configured rules need. Returns false if the agent cannot capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
-    let loaded = rules::load(&config.rules)?;
+    let loaded = super::load_rules(&config)?;
     let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
     let rules = format!("{} of {} enabled", loaded.report.rules_enabled, loaded.report.rules_loaded);
     let mut checks = vec![kernel(), btf(), locked_memory(), cgroup2(), processes(), check("rules", Status::Ok, rules)];

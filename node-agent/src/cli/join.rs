@@ -1,28 +1,25 @@
 //! `join`: adds this machine to a cluster.
 
-use std::fs;
+use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles};
-use tiercel_certs::{SigningRequest, split_token};
-use tiercel_http_client::{HttpOptions, StatusCode, read_secret, read_text};
-use tiercel_rest::{AgentAdded, NewAgent, Secret};
-use tiercel_tls::{Credentials, Role};
+use tiercel_agent::uplink::{self, has_certificate};
+use tiercel_http_client::{RequestError, StatusCode, read_secret};
 
 use super::{ConfigArguments, stdout};
 
 /// Certificates of a new configuration. The agent renews its own one, and `/etc` is read-only for the service.
 const CERTIFICATES: &str = "/var/lib/tiercel/certs";
 
-/// Five minutes: in a new cluster, aggregators and agents start at the same time.
-const ATTEMPTS_MAX: u32 = 60;
-const PAUSE: Duration = Duration::from_secs(5);
+/// The default port of aggregators for agents. An agent learns the other addresses from the first one that answers.
+const INGEST_PORT: u16 = 5050;
 
 /// Exists if the machine was started by systemd (`sd_booted(3)`).
 const SYSTEMD: &str = "/run/systemd/system";
@@ -42,8 +39,10 @@ pub(super) struct Arguments {
     config: ConfigArguments,
 }
 
-/// Does nothing if this machine has a valid certificate, so that it can be repeated.
-pub(super) fn join(arguments: &Arguments) -> anyhow::Result<bool> {
+/// Does nothing if this machine has a valid certificate, so that it can be repeated. If no aggregator can answer now, the service
+/// starts all the same, and joins later.
+#[tokio::main(flavor = "current_thread")]
+pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = arguments.config.load()?;
     let file = arguments.config.config.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
     let uplink = config.uplink.as_ref();
@@ -53,14 +52,29 @@ pub(super) fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         file.display()
     );
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
-    let has_joined = uplink.is_some() && is_valid(&tls, &config.node_name);
-    if !has_joined {
-        let aggregators = get_certificate(arguments, &config.node_name, &tls)?;
-        if uplink.is_none() {
-            write(file, &new_config(&aggregators, &tls))?;
+    let (server, name) = (&arguments.server, &config.node_name);
+    let mut message = format!("joined as {name}");
+    if uplink.is_none() || !has_certificate(&tls, name) {
+        let token = arguments.token()?;
+        match (uplink::join(server, &token, name, &tls).await, uplink) {
+            (Ok(aggregators), None) => write(file, &new_config(&aggregators, server, &tls), 0o644)?,
+            (Ok(_), Some(_)) => {}
+            (Err(error), _) if is_temporary(&error) && uplink.is_none_or(|uplink| uplink.join.is_some()) => {
+                let configured = uplink.and_then(|uplink| Some(uplink.join.as_ref()?.token_file.clone()));
+                let token_file = configured.unwrap_or_else(|| Path::new(CERTIFICATES).join("token"));
+                write(&token_file, &token, 0o600)?;
+                if uplink.is_none() {
+                    let known = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, &tls);
+                    let join = format!("  join: {{server: {server:?}, token_file: {}}}\n", token_file.display());
+                    write(file, &(known + &join), 0o644)?;
+                }
+                message =
+                    format!("not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can.");
+            }
+            (Err(error), _) => return Err(error),
         }
     }
-    writeln!(stdout(), "joined as {}", config.node_name)?;
+    writeln!(stdout(), "{message}")?;
     if Path::new(SYSTEMD).exists() {
         let status = Command::new("systemctl").args(["enable", "--now", "tiercel-agent"]).status();
         ensure!(status.context("failed to run systemctl")?.success(), "failed to start the service tiercel-agent");
@@ -73,65 +87,39 @@ fn new_files() -> TlsFiles {
     TlsFiles { ca, certificate: own.clone(), key: own }
 }
 
-fn is_valid(tls: &TlsFiles, name: &str) -> bool {
-    Credentials::load(tls.clone(), Role::Agent).is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
-}
-
-/// Writes the certificates, and returns the addresses of the aggregators.
-fn get_certificate(arguments: &Arguments, name: &str, tls: &TlsFiles) -> anyhow::Result<Vec<String>> {
-    let token = match (&arguments.token, &arguments.token_file) {
-        (Some(token), _) => token.clone(),
-        (None, Some(path)) => read_secret(path).map_err(anyhow::Error::msg)?,
-        (None, None) => bail!("--token or --token-file is required"),
-    };
-    let (secret, ca) = split_token(&token);
-    if let Some(ca) = ca {
-        write(&tls.ca, &ca)?;
+impl Arguments {
+    fn token(&self) -> anyhow::Result<String> {
+        match (&self.token, &self.token_file) {
+            (Some(token), _) => Ok(token.clone()),
+            (None, Some(path)) => read_secret(path).map_err(anyhow::Error::msg),
+            (None, None) => bail!("--token or --token-file is required"),
+        }
     }
-    let request = SigningRequest::create()?;
-    let signing_request = request.request_pem.clone();
-    let agent = NewAgent { name: name.to_owned(), token: Secret(secret.to_owned()), signing_request };
-    let AgentAdded { certificate, aggregators } = post(&arguments.server, &tls.ca, &agent)?;
-    request.save(&certificate, tls)?;
-    Ok(aggregators.into_iter().map(|address| reachable(address, &arguments.server)).collect())
 }
 
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    let written = fs::create_dir_all(path.parent().unwrap_or(Path::new("."))).and_then(|()| fs::write(path, text));
+/// A conflict means that the aggregators have not noticed yet that the previous agent of this name is gone.
+fn is_temporary(error: &anyhow::Error) -> bool {
+    let status = error.downcast_ref::<RequestError>().map(|error| error.status);
+    status.is_some_and(|status| status.is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT))
+}
+
+fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let open = |()| OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
+    let file = fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).and_then(open);
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.with_context(|| format!("failed to write {}", path.display()))
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn post(server: &str, ca: &Path, agent: &NewAgent) -> anyhow::Result<AgentAdded> {
-    let url = Some(format!("https://{server}/api/v1/agents"));
-    let client = HttpOptions { url, ca_file: Some(ca.to_owned()), ..HttpOptions::default() }.client(&[])?;
-    let mut attempt = 1;
-    let response = loop {
-        let error = match client.send(client.post().json(agent)).await {
-            Ok(response) => break response,
-            Err(error) => error,
-        };
-        // A conflict means that the aggregators have not noticed yet that the previous agent of this name is gone.
-        let may_succeed = error.status.is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT);
-        if !may_succeed || attempt == ATTEMPTS_MAX {
-            return Err(error.into());
-        }
-        tracing::warn!(%error, "failed to join, retrying");
-        attempt += 1;
-        tokio::time::sleep(PAUSE).await;
-    };
-    serde_json::from_str(&read_text(response).await?).with_context(|| format!("unexpected response of {server}"))
-}
-
 /// A single aggregator may only know that it listens on all interfaces.
-fn reachable(address: String, server: &str) -> String {
+fn reachable(address: &str, server: &str) -> String {
     match (address.parse::<SocketAddr>(), server.rsplit_once(':')) {
         (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),
-        _ => address,
+        _ => address.to_owned(),
     }
 }
 
-fn new_config(aggregators: &[String], TlsFiles { ca, certificate, key }: &TlsFiles) -> String {
+fn new_config(aggregators: &[String], server: &str, TlsFiles { ca, certificate, key }: &TlsFiles) -> String {
+    let aggregators: Vec<_> = aggregators.iter().map(|address| reachable(address, server)).collect();
     format!(
         "# Created by `tiercel-agent join`. More keys: /usr/share/doc/tiercel-agent/examples/agent.yaml
 uplink:

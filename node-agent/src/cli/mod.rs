@@ -17,6 +17,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use tiercel_agent::config::{Config, Format};
+use tiercel_agent::rules::{Artifacts, LoadedRules, load_for, recorded_by};
 use tiercel_agent::{enrich, helper};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
@@ -86,6 +87,12 @@ impl ConfigArguments {
     fn load(&self) -> anyhow::Result<Config> {
         Config::load(self.config.as_deref())
     }
+}
+
+/// Loads the configured rules. Artifacts of which the node has no copy are pulled.
+fn load_rules(config: &Config) -> anyhow::Result<LoadedRules> {
+    let pulled = config.rules.pull.clone().map(|pull| Artifacts::open(pull, config.state_directory()).get());
+    Ok(load_for(&config.rules, &pulled.transpose()?.unwrap_or_default(), recorded_by(&config.capture.source))?)
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

@@ -95,7 +95,7 @@ fn parse_size(text: &str) -> Result<ByteSize, String> {
 fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
     let mut default = config.rules.clone();
     default.files.clear();
-    Ok([rules::load(&default)?.rules, rules::load(&config.rules)?.rules])
+    Ok([rules::load(&default)?.rules, super::load_rules(config)?.rules])
 }
 
 /// Returns a flag that SIGINT and SIGTERM set.

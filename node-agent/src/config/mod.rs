@@ -3,6 +3,7 @@
 mod drop_policy;
 mod outputs;
 mod raw;
+mod rules;
 mod source;
 mod validate;
 
@@ -19,6 +20,7 @@ use tiercel_config::{ConfigErrors, Document, KeyHashes, environment};
 use tiercel_detection::{LoadOptions, TimeFormat};
 use tiercel_http_client::header::CONTENT_TYPE;
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError};
+use tiercel_oci::Reference;
 use tiercel_proto::bundle::{Labels, PublicKey};
 
 pub use crate::capture::Scope;
@@ -103,8 +105,9 @@ pub struct SnapshotConfig {
 pub struct RulesConfig {
     /// Files and directories.
     pub files: Vec<PathBuf>,
-    /// Whether the built-in rules are loaded before them. They are always loaded if there are no files.
+    /// Whether the built-in rules are loaded before them. They are always loaded if there are no other rules.
     pub builtin: bool,
+    pub pull: Option<PullConfig>,
     /// Which rules are enabled, and what is added to their outputs.
     pub options: LoadOptions,
     /// Reload when a file changes.
@@ -113,6 +116,29 @@ pub struct RulesConfig {
     pub settings_files: Vec<PathBuf>,
     /// Whether the built-in rules include those for Kubernetes audit events.
     pub with_audit: bool,
+}
+
+/// Rules from OCI registries. `RawPull` describes the fields.
+#[derive(Debug, Clone, PartialEq)]
+pub struct PullConfig {
+    /// Never empty.
+    pub artifacts: Vec<Reference>,
+    pub files: Vec<String>,
+    pub at_start: bool,
+    pub interval: Option<Duration>,
+    pub credentials_file: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
+    pub plain_http: bool,
+}
+
+/// Where an agent without a certificate gets one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinConfig {
+    /// `host:port` of the API of an aggregator.
+    pub server: String,
+    pub token_file: PathBuf,
+    /// Name of the agent.
+    pub name: String,
 }
 
 /// Rules from the cluster.
@@ -215,6 +241,7 @@ pub struct UplinkConfig {
     pub server_name: Option<String>,
     /// Certificate of this agent and CA of the cluster.
     pub tls: TlsFiles,
+    pub join: Option<JoinConfig>,
     /// Alerts on disk until they are acked.
     pub spool: SpoolConfig,
     /// Output for critical alerts that are not acked in time.

@@ -47,6 +47,11 @@ pub(super) struct RawRules {
     pub(super) files: Vec<PathBuf>,
     /// Load the built-in rules before `files`. Default: false.
     pub(super) builtin: bool,
+    pub(super) pull: RawPull,
+    /// Enables and disables rules after all files are loaded. The last entry that selects a rule counts.
+    pub(super) switches: Vec<Located<RawSwitch>>,
+    /// Additions to the outputs of rules.
+    pub(super) append_output: Vec<RawAddition>,
     /// How many rules may match one event. Default: first.
     pub(super) matching: Option<RawMatching>,
     /// Rules with a lower priority are not loaded. Default: debug.
@@ -59,6 +64,65 @@ pub(super) struct RawRules {
     /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A bundle replaces `files`
     /// and `builtin`.
     pub(super) public_keys: Vec<Located<String>>,
+}
+
+/// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded before `rules.files`.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawPull {
+    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The built-in rules are active until there is a copy of
+    /// the first one.
+    pub(super) artifacts: Vec<Located<String>>,
+    /// Names of the files in them to load, in this order. Default: all.
+    pub(super) files: Vec<String>,
+    /// Pull at each start, and not only if the node has no copy. Default: true.
+    pub(super) at_start: Option<bool>,
+    /// Time between checks for updates. Default: 0s, never.
+    pub(super) interval: Option<TimeSpan>,
+    /// Replaces `ghcr.io`, such as `harbor.example.org/ghcr`.
+    pub(super) mirror: Option<String>,
+    /// Docker's `config.json`, or `HOST,USER,PASSWORD`. Default: the variable FALCOCTL_REGISTRY_AUTH_BASIC.
+    pub(super) credentials_file: Option<PathBuf>,
+    /// CA certificates to trust instead of those of the system, PEM.
+    pub(super) ca_file: Option<PathBuf>,
+    /// Use HTTP without TLS. Default: false.
+    pub(super) plain_http: bool,
+}
+
+/// `enable` or `disable`, as in `rules` of falco.yaml.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawSwitch {
+    pub(super) enable: Option<RawSelector>,
+    pub(super) disable: Option<RawSelector>,
+}
+
+/// `rule` or `tag`.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawSelector {
+    /// Name of the rule. `*` matches any text.
+    pub(super) rule: Option<String>,
+    /// A tag of the rules.
+    pub(super) tag: Option<String>,
+}
+
+/// An addition to the outputs of rules.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawAddition {
+    /// Only for this rule.
+    pub(super) rule: Option<String>,
+    /// Only for rules of this source.
+    pub(super) source: Option<String>,
+    /// Only for rules with all of these tags.
+    pub(super) tags: Vec<String>,
+    /// Appended to the text, such as `cwd=%proc.cwd`.
+    pub(super) text: String,
+    /// Further output fields, such as `proc.cwd`.
+    pub(super) fields: Vec<String>,
+    /// Further output fields with a name and a format, such as `place: "%k8s.ns.name/%k8s.pod.name"`.
+    pub(super) formatted_fields: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
@@ -96,6 +160,8 @@ pub(super) enum RawSource {
     Kernel,
     /// A capture file, for tests.
     Recording,
+    /// No system calls, for an agent that only gets audit events.
+    None,
 }
 
 /// Reaction to dropped events, as `syscall_event_drops` in Falco.
@@ -177,7 +243,7 @@ pub(super) struct RawSockets {
     pub(super) podman: Option<Vec<Located<PathBuf>>>,
     /// Query /run/user/*/podman/podman.sock too. Default: true.
     pub(super) podman_rootless: Option<bool>,
-    /// Default: the sockets of containerd, CRI-O, k3s and Bottlerocket.
+    /// Default: the sockets of containerd, CRI-O, k3s, k0s, MicroK8s and Bottlerocket.
     pub(super) cri: Option<Vec<Located<PathBuf>>>,
 }
 
@@ -207,8 +273,19 @@ pub(super) struct RawUplink {
     pub(super) server_name: Option<String>,
     /// Required with `aggregators`.
     pub(super) tls: Option<RawTls>,
+    pub(super) join: Option<RawJoin>,
     pub(super) spool: RawSpool,
     pub(super) fallback: RawFallback,
+}
+
+/// Gets a certificate from the cluster whenever the agent has no valid one. Alerts wait in the spool meanwhile.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawJoin {
+    /// `host:port` of the API of any aggregator.
+    pub(super) server: Located<String>,
+    /// File with a token for agents. It may appear later than the agent.
+    pub(super) token_file: PathBuf,
 }
 
 /// Certificate of this agent, from `tiercel-certs issue agent NAME`.

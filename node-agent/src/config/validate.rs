@@ -5,19 +5,19 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tiercel_alert::Priority;
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
-use tiercel_detection::{LoadOptions, Matching, TimeFormat};
+use tiercel_detection::TimeFormat;
 use tiercel_http_client::Url;
 use tiercel_proto::bundle::PublicKey;
 
 use super::outputs::{fallback, outputs};
 use super::raw::{
-    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi, RawMatching, RawNode,
-    RawRules, RawScope, RawServerTls, RawSource, RawTls, RawUplink,
+    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi, RawNode, RawScope,
+    RawServerTls, RawSource, RawTls, RawUplink,
 };
+use super::rules::rules;
 use super::{
-    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, KubernetesAuditConfig, RulesConfig,
+    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, JoinConfig, KubernetesAuditConfig,
     Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
@@ -49,7 +49,7 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
     };
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
     let api = uses_api.then(|| kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)).flatten();
-    let uplink = uplink(raw.uplink, document);
+    let uplink = uplink(raw.uplink, &node_name, document);
     Config {
         bundles: bundles(&raw.rules.public_keys, raw.node, &node_name, api.clone(), uplink.as_ref(), document),
         threads: usize::from(raw.rules.threads).try_into().ok(),
@@ -82,32 +82,6 @@ fn node_name(name: Located<String>, document: &mut Document) -> String {
         document.error(&name, "expected a name without blanks");
     }
     name.value
-}
-
-fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
-    let minimum_priority = raw.minimum_priority.and_then(|text| {
-        let priority = Priority::from_name(&text.value);
-        if priority.is_none() {
-            let names = Priority::ALL.map(|priority| priority.name().to_lowercase()).join(", ");
-            document.error(&text, format!("expected one of {names}, found `{}`", text.value));
-        }
-        priority
-    });
-    RulesConfig {
-        files: raw.files,
-        builtin: raw.builtin,
-        options: LoadOptions {
-            matching: match raw.matching {
-                None | Some(RawMatching::First) => Matching::First,
-                Some(RawMatching::All) => Matching::All,
-            },
-            minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
-            ..LoadOptions::default()
-        },
-        watch: raw.watch.unwrap_or(true),
-        settings_files: Vec::new(),
-        with_audit,
-    }
 }
 
 fn bundles(
@@ -146,6 +120,7 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
             document.error(&source, "`capture.recording` is required with `source: recording`");
             CaptureSource::Recording(PathBuf::new())
         }
+        (Some(Located { value: RawSource::None, .. }), None) => CaptureSource::Nothing,
         (_, recording) => {
             if let Some(path) = recording {
                 document.error(&path, "has no effect without `source: recording`");
@@ -263,8 +238,12 @@ fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
     url
 }
 
-fn uplink(raw: RawUplink, document: &mut Document) -> Option<UplinkConfig> {
-    for address in raw.aggregators.iter().filter(|address| !is_host_and_port(&address.value)) {
+fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<UplinkConfig> {
+    let server = raw.join.as_ref().map(|join| &join.server);
+    if let Some(server) = server.filter(|_| raw.aggregators.is_empty()) {
+        document.error(server, "has no effect without `uplink.aggregators`");
+    }
+    for address in raw.aggregators.iter().chain(server).filter(|address| !is_host_and_port(&address.value)) {
         document.error(address, format!("expected host:port, found `{}`", address.value));
     }
     let fallback = fallback(raw.fallback, !raw.aggregators.is_empty(), document);
@@ -281,11 +260,16 @@ fn uplink(raw: RawUplink, document: &mut Document) -> Option<UplinkConfig> {
         aggregators: raw.aggregators.into_iter().map(|address| address.value).collect(),
         server_name: raw.server_name,
         tls: TlsFiles {
-            ca: existing_file(ca_file, document),
-            // They are missing until `join` has created them.
+            // They are missing until the agent has joined.
+            ca: if raw.join.is_some() { ca_file.value } else { existing_file(ca_file, document) },
             certificate: cert_file.value,
             key: key_file.value,
         },
+        join: raw.join.map(|join| JoinConfig {
+            server: join.server.value,
+            token_file: join.token_file,
+            name: node_name.to_owned(),
+        }),
         spool,
         fallback,
     })

@@ -62,6 +62,8 @@ impl Default for RuntimeSockets {
                 "/run/crio/crio.sock",
                 "/run/k3s/containerd/containerd.sock",
                 "/run/host-containerd/containerd.sock",
+                "/run/k0s/containerd.sock",
+                "/var/snap/microk8s/common/run/containerd.sock",
             ]),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ struct WebhookState {
 /// When the address cannot be bound.
 pub fn serve(listen: SocketAddr, path: &str, tls: Option<ServerConfig>, sink: AuditSink) -> anyhow::Result<Webhook> {
     let listener =
-        TcpListener::bind(listen).with_context(|| format!("failed to listen for audit events on {listen}"))?;
+        tiercel_http_server::bind(listen).with_context(|| format!("failed to listen for audit events on {listen}"))?;
     let address = listener.local_addr().context("failed to read the address of the audit webhook")?;
     if tls.is_none() && !address.ip().is_loopback() {
         warn!(%address, "audit webhook listens without TLS: any host that can connect can send events");

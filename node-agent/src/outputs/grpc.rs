@@ -124,7 +124,7 @@ fn serve(config: &GrpcOutput, alerts: AlertService, mut stopped: watch::Receiver
         }
         GrpcOutput::Tcp { address, tls } => {
             let handshakes = Handshakes::new(falco_config(&tls.certificate, &tls.key, &tls.ca)?, PENDING_MAX);
-            let listener = std::net::TcpListener::bind(address)?;
+            let listener = tiercel_http_server::bind(address)?;
             listener.set_nonblocking(true)?;
             let clients = Incoming::without_identity(TcpListener::from_std(listener)?, handshakes);
             Box::pin(router.serve_with_incoming_shutdown(clients, stop))

@@ -70,6 +70,19 @@ pub struct FileDigest {
     pub sha256: String,
 }
 
+/// The rule files from registries.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Pulled {
+    /// No artifacts are configured.
+    #[default]
+    Unused,
+    /// The node has no copy, and the first attempt has not ended.
+    Pending,
+    /// The node has no copy.
+    Missing,
+    Files(Vec<RuleFile>),
+}
+
 /// A rule file cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to read rules {}", .path.display())]
@@ -85,7 +98,7 @@ pub struct ReadError {
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
-    load_for(config, None)
+    load_for(config, &Pulled::Unused, None)
 }
 
 /// Reads and loads the configured rules, with a warning for each rule that needs other events than the `recorded` ones.
@@ -93,8 +106,8 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 ///
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
-pub fn load_for(config: &RulesConfig, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
-    let mut files = builtin_files(config);
+pub fn load_for(config: &RulesConfig, pulled: &Pulled, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
+    let mut files = base_files(config, pulled);
     files.extend(read(&config.files)?);
     Ok(compile(&files, config, recorded))
 }
@@ -107,13 +120,19 @@ pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
     }
 }
 
-/// Returns the default rules if they are configured.
+/// Returns the files that are loaded before the configured ones: the built-in rules, those from registries, or both.
+pub(super) fn base_files(config: &RulesConfig, pulled: &Pulled) -> Vec<RuleFile> {
+    let (needs_builtin, pulled) = match pulled {
+        Pulled::Unused => (config.files.is_empty(), &[][..]),
+        Pulled::Pending | Pulled::Missing => (true, &[][..]),
+        Pulled::Files(files) => (false, &files[..]),
+    };
+    let builtin = (config.builtin || needs_builtin).then(|| builtin_files(config));
+    builtin.into_iter().flatten().chain(pulled.iter().cloned()).collect()
+}
+
 pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
-    match (config.builtin || config.files.is_empty(), config.with_audit) {
-        (true, false) => builtin::files(),
-        (true, true) => builtin::with_audit(),
-        (false, _) => Vec::new(),
-    }
+    if config.with_audit { builtin::with_audit() } else { builtin::files() }
 }
 
 /// Loads rules from the text of files.
@@ -124,6 +143,7 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
     let mut lines: Vec<_> = digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
     lines.extend((options.minimum_priority != Priority::Debug).then(|| options.minimum_priority.name().to_owned()));
     lines.extend((options.matching == Matching::All).then(|| "all".to_owned()));
+    lines.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
     LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()) }
 }
 

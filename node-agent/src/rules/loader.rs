@@ -13,7 +13,7 @@ use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::{Bundle, BundleFile};
 use tracing::warn;
 
-use super::files::{self, LoadedRules, ReadError, one_line};
+use super::files::{self, LoadedRules, Pulled, ReadError, one_line};
 use super::inventory::{Inventory, RuleChanges};
 use super::saved_rules::SavedRules;
 use super::state::{FileErrors, RulesStatus};
@@ -25,6 +25,7 @@ pub struct RuleLoader {
     config: RulesConfig,
     recorded: Option<KindSet>,
     lacks_kubernetes_api: bool,
+    pulled: Pulled,
     state_directory: Option<PathBuf>,
     status: RulesStatus,
     changes: Option<RuleChanges>,
@@ -59,6 +60,7 @@ impl RuleLoader {
             config,
             recorded,
             lacks_kubernetes_api: false,
+            pulled: Pulled::Unused,
             state_directory,
             status: RulesStatus::default(),
             changes: None,
@@ -72,6 +74,12 @@ impl RuleLoader {
     #[must_use]
     pub fn with_kubernetes_api(self, is_used: bool) -> Self {
         Self { lacks_kubernetes_api: !is_used, ..self }
+    }
+
+    /// Sets the rule files from registries for the start.
+    #[must_use]
+    pub fn with_pulled(self, pulled: Pulled) -> Self {
+        Self { pulled, ..self }
     }
 
     /// Loads the configured rules: at the start, and when the agent no longer has a bundle.
@@ -106,8 +114,7 @@ impl RuleLoader {
 
     /// Loads the rules of a bundle if they are valid and their examples pass.
     pub(super) fn load_bundle(&mut self, bundle: &Bundle) -> anyhow::Result<LoadedRules> {
-        let builtin =
-            bundle.builtin.then(|| files::builtin_files(&RulesConfig { builtin: true, ..self.config.clone() }));
+        let builtin = bundle.builtin.then(|| files::builtin_files(&self.config));
         let file = |file: &BundleFile| RuleFile { name: format!("bundle/{}", file.name), text: file.text.clone() };
         let candidate = self.compile(builtin.into_iter().flatten().chain(bundle.files.iter().map(file)).collect());
         check_bundle(&candidate.loaded)?;
@@ -141,6 +148,25 @@ impl RuleLoader {
         Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
+    /// Uses new rule files from registries. The first ones are loaded as at the start: even with errors in the configured files,
+    /// they are better than the rules that have stood in for them.
+    pub(super) fn use_pulled(&mut self, pulled: Pulled) -> Outcome {
+        let previous = std::mem::replace(&mut self.pulled, pulled);
+        if self.uses_bundle || previous == self.pulled {
+            return Outcome::Unchanged;
+        }
+        match previous {
+            Pulled::Unused | Pulled::Files(_) => return self.reload(),
+            // Changes are reported against the previous run.
+            Pulled::Pending => self.status.inventory = Inventory::default(),
+            Pulled::Missing => {}
+        }
+        match self.start() {
+            Ok(loaded) => Outcome::Loaded(Box::new(loaded)),
+            Err(error) => self.reject(read_errors(error)),
+        }
+    }
+
     /// Returns which rules to load.
     pub(super) fn config(&self) -> &RulesConfig {
         &self.config
@@ -171,18 +197,16 @@ impl RuleLoader {
         }
     }
 
-    /// Returns all files in the order of loading.
+    /// Returns all files in the order of loading. The configured ones wait for the first pull, because they may need its macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
-        self.base_files()
-            .into_iter()
-            .map(Ok)
-            .chain(files::read_each(&self.config.files, files::open_without_blocking))
-            .collect()
+        let configured = if self.pulled == Pulled::Pending { &[][..] } else { &self.config.files };
+        let configured = files::read_each(configured, files::open_without_blocking);
+        self.base_files().into_iter().map(Ok).chain(configured).collect()
     }
 
     /// Returns the files that are loaded before the configured ones. They are not saved.
     fn base_files(&self) -> Vec<RuleFile> {
-        files::builtin_files(&self.config)
+        files::base_files(&self.config, &self.pulled)
     }
 
     fn compile(&self, files: Vec<RuleFile>) -> Candidate {
@@ -226,6 +250,11 @@ impl RuleLoader {
         for diagnostic in loaded.report.warnings() {
             warn!(warning = one_line(diagnostic), "rule has a warning");
         }
+        for switch in self.config.options.switches.iter().filter(|_| self.pulled != Pulled::Pending) {
+            if !loaded.rules.rules().iter().any(|rule| switch.selector.selects(&rule.name, &rule.tags)) {
+                warn!(selector = ?switch.selector, "a switch of rules has no effect: it selects no rule");
+            }
+        }
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
         let active_errors = load_errors(&loaded.report);
@@ -233,6 +262,9 @@ impl RuleLoader {
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));
         let files = valid.map(|file| (file.name, file.text)).collect();
         self.unsaved = Some(SavedRules { inventory: inventory.clone(), files });
+        if self.pulled == Pulled::Pending {
+            (self.changes, self.unsaved) = (None, None);
+        }
         let enabled = loaded.report.rules_enabled;
         let without_plugin = without_plugin(&loaded.report);
         let lacks_owners = loaded.report.warnings().any(|warning| warning.code == Code::NoKubernetesApi);

@@ -1,5 +1,6 @@
-//! Which rules are active: reads, reloads and reports rule files, and the rule bundles of the cluster.
+//! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the rule bundles of the cluster.
 
+mod artifacts;
 pub mod builtin;
 mod bundles;
 mod express;
@@ -14,10 +15,11 @@ mod state;
 mod usage;
 mod watch;
 
+pub use artifacts::Artifacts;
 pub use bundles::Bundles;
 pub use express::Express;
 pub(crate) use express::Request;
-pub use files::{FileDigest, LoadedRules, ReadError, load, load_for, read, recorded_by};
+pub use files::{FileDigest, LoadedRules, Pulled, ReadError, load, load_for, read, recorded_by};
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};
 pub use state::RulesState;

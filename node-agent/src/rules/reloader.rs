@@ -7,11 +7,12 @@ use actix::{Message, Recipient};
 use tiercel_alert::{FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
 use tokio::signal::unix::Signal;
+use tokio::sync::watch;
 use tracing::{debug, error, info};
 
 use super::bundles::{Bundles, Step};
 use super::express::Express;
-use super::files::{LoadedRules, with_contents};
+use super::files::{LoadedRules, Pulled, with_contents};
 use super::inventory::CHANGE_KINDS;
 use super::loader::{Outcome, RuleLoader};
 use super::state::RulesState;
@@ -64,6 +65,8 @@ pub struct Reloader {
     pub loader: RuleLoader,
     /// Rules from the cluster and the connection to it, if the agent accepts them.
     pub bundles: Option<(Bundles, BundleExchange)>,
+    /// Rules from registries. It is closed if no more will come.
+    pub pulled: watch::Receiver<Pulled>,
     /// Watches the files since before the first load.
     pub watch: RuleWatch,
     pub context: OutputContext,
@@ -106,6 +109,7 @@ impl Reloader {
             let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
             tokio::select! {
                 _ = bundle_ticks.tick(), if self.bundles.is_some() => self.update_bundle().await,
+                Ok(()) = self.pulled.changed() => self.use_pulled().await,
                 Some(()) = hangup.recv() => {
                     self.reload_settings().await;
                     self.reload("SIGHUP").await;
@@ -141,7 +145,18 @@ impl Reloader {
 
     async fn reload(&mut self, trigger: &'static str) {
         let writer = self.take_writer().await;
-        match self.loader.reload() {
+        let outcome = self.loader.reload();
+        self.apply(outcome, trigger, writer).await;
+    }
+
+    async fn use_pulled(&mut self) {
+        let pulled = self.pulled.borrow_and_update().clone();
+        let outcome = self.loader.use_pulled(pulled);
+        self.apply(outcome, "pull", None).await;
+    }
+
+    async fn apply(&mut self, outcome: Outcome, trigger: &'static str, writer: Option<RuleWriter>) {
+        match outcome {
             Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
             Outcome::Loaded(loaded) => {
                 if let Err(error) = self.detect.send(ReplaceRules(loaded)).await {
@@ -149,6 +164,7 @@ impl Reloader {
                 }
                 count_reload("loaded", 1);
                 self.report_load(trigger, writer).await;
+                self.report_errors(LOAD_FAILED, "Rules are missing or outdated.").await;
             }
             Outcome::Failed => {
                 count_reload("failed", 1);

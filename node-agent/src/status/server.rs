@@ -85,7 +85,7 @@ pub fn serve(listen: SocketAddr, options: &WebserverOptions, status: Status) -> 
     let server = Server::default();
     let handle = Rc::clone(&server.0);
     // Clients can connect when this function returns.
-    let bound = TcpListener::bind(listen);
+    let bound = tiercel_http_server::bind(listen);
     actix_rt::spawn(async move {
         let listener = match bound {
             Ok(listener) => listener,
@@ -107,7 +107,7 @@ async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
     error!(%listen, %error, "failed to listen for probes and metrics, retrying while detection continues; {solution}");
     loop {
         tokio::time::sleep(BIND_INTERVAL).await;
-        if let Ok(listener) = TcpListener::bind(listen) {
+        if let Ok(listener) = tiercel_http_server::bind(listen) {
             return listener;
         }
     }

@@ -3,6 +3,7 @@
 use tiercel_tls::TlsFiles;
 
 use super::spool::SpoolOptions;
+use crate::config::JoinConfig;
 
 /// The settings of the uplink, and the identity of the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub struct UplinkConfig {
     pub server_name: Option<String>,
     /// The certificate of the agent and the CA. They are reloaded before each connection.
     pub tls: TlsFiles,
+    /// Where to get a certificate. Without it, the files must exist.
+    pub join: Option<JoinConfig>,
     /// Where alerts are stored until they are acked.
     pub spool: SpoolOptions,
     /// The version of the agent, for the list of agents.

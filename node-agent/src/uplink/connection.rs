@@ -1,18 +1,23 @@
 //! The connection: opens a stream to one aggregator and transfers requests and responses until it ends.
 
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use tiercel_health::{Component, State};
+use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_client::IngestClient;
-use tiercel_tls::{ClientTls, Credentials};
+use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use super::join::{has_certificate, join};
 use super::state_machine::WINDOW_BATCHES_MAX;
 use super::worker::WorkerCommand;
+use crate::config::JoinConfig;
 use crate::health::components;
 
 /// Commands in the queue: the windows of all lanes, the greeting and heartbeats. The worker never sends more at a time, so
@@ -59,7 +64,10 @@ pub(super) enum ConnectionEvent {
 /// Opens one connection after the other.
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub(super) credentials: Credentials,
+    /// Empty until the agent has joined.
+    pub(super) credentials: Arc<OnceLock<Credentials>>,
+    pub(super) files: TlsFiles,
+    pub(super) join: Option<JoinConfig>,
     pub(super) server_name: Option<String>,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
     /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle) is dropped.
@@ -80,9 +88,6 @@ impl Connection {
 
     /// Returns why the connection ended.
     async fn run_connection(&mut self, attempt: Attempt, address: &str, hello: v1::Hello) -> String {
-        if let Err(error) = self.credentials.reload() {
-            tracing::warn!(%error, "failed to reload certificates, keeping the previous ones");
-        }
         let (requests, receiver) = mpsc::channel(COMMANDS_MAX);
         let greeting = v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Hello(hello)) };
         requests.try_send(greeting).expect("the channel is empty");
@@ -95,12 +100,29 @@ impl Connection {
         }
     }
 
+    /// Joins the cluster if that is needed and configured, and loads the files again.
+    async fn credentials(&self) -> anyhow::Result<&Credentials> {
+        if let Some(config) = self.join.as_ref().filter(|config| !has_certificate(&self.files, &config.name)) {
+            let token = read_secret(&config.token_file).map_err(anyhow::Error::msg).context("failed to join")?;
+            join(&config.server, &token, &config.name, &self.files).await.context("failed to join")?;
+            tracing::info!(server = config.server, "joined the cluster");
+        }
+        let Some(credentials) = self.credentials.get() else {
+            let loaded = Credentials::load(self.files.clone(), Role::Agent)?;
+            return Ok(self.credentials.get_or_init(|| loaded));
+        };
+        if let Err(error) = credentials.reload() {
+            tracing::warn!(%error, "failed to reload certificates, keeping the previous ones");
+        }
+        Ok(credentials)
+    }
+
     async fn open(
         &self,
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        let tls = ClientTls::new(&self.credentials);
+        let tls = ClientTls::new(self.credentials().await.map_err(|error| Chain(&*error).to_string())?);
         let connection = tls.connect(address, self.server_name.as_deref()).await;
         let channel = connection.map_err(|error| Chain(&error).to_string())?;
         let mut client = IngestClient::new(channel);

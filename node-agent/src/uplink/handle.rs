@@ -4,6 +4,7 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Alert;
@@ -26,7 +27,7 @@ pub struct UplinkHandle {
     bulk: mpsc::Sender<Vec<Alert>>,
     status: SharedStatus,
     bundles: BundleExchange,
-    credentials: Credentials,
+    credentials: Arc<OnceLock<Credentials>>,
 }
 
 impl UplinkHandle {
@@ -63,9 +64,9 @@ impl UplinkHandle {
         self.status.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 
-    /// Returns an error if aggregators will reject the certificate of the agent.
-    pub fn verify_certificate(&self) -> Result<(), TlsFileError> {
-        self.credentials.verify(None)
+    /// Returns an error if aggregators will reject the certificate of the agent; `None` before it has joined.
+    pub fn verify_certificate(&self) -> Option<Result<(), TlsFileError>> {
+        self.credentials.get().map(|credentials| credentials.verify(None))
     }
 
     /// Returns whether the uplink accepts alerts.
@@ -129,7 +130,10 @@ pub enum StartError {
 /// # Errors
 /// If the spool or the certificates cannot be read, or a thread cannot be started.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
-    let credentials = Credentials::load(config.tls.clone(), Role::Agent)?;
+    let credentials = Arc::new(match Credentials::load(config.tls.clone(), Role::Agent) {
+        Err(_) if config.join.is_some() => OnceLock::new(),
+        loaded => loaded?.into(),
+    });
     let spool = Spool::open(config.spool.clone())?;
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
@@ -144,12 +148,14 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     };
     let renewal = Renewal {
         credentials: credentials.clone(),
-        files: config.tls,
+        files: config.tls.clone(),
         aggregators: config.aggregators,
         server_name: config.server_name.clone(),
     };
     let connection = Connection {
         credentials,
+        files: config.tls,
+        join: config.join,
         server_name: config.server_name,
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),

@@ -1,5 +1,6 @@
 //! Renews the certificate of the agent, if an aggregator has issued it.
 
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use tiercel_certs::SigningRequest;
@@ -20,7 +21,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces the certificate before it expires.
 #[derive(Debug)]
 pub(super) struct Renewal {
-    pub(super) credentials: Credentials,
+    pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) aggregators: Vec<String>,
     pub(super) server_name: Option<String>,
@@ -30,31 +31,31 @@ impl Renewal {
     /// Never returns.
     pub(super) async fn run(self) {
         loop {
-            let remaining = self.credentials.not_after().duration_since(SystemTime::now()).unwrap_or_default();
-            if self.credentials.are_renewable() && remaining < RENEW_BEFORE {
-                self.renew().await;
+            let expires_soon = |it: &Credentials| it.not_after() < SystemTime::now() + RENEW_BEFORE;
+            if let Some(credentials) = self.credentials.get().filter(|it| it.are_renewable() && expires_soon(it)) {
+                self.renew(credentials).await;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn renew(&self) {
+    async fn renew(&self, credentials: &Credentials) {
         for address in &self.aggregators {
-            match self.renew_at(address).await {
+            match self.renew_at(credentials, address).await {
                 Ok(()) => return tracing::info!("renewed certificate"),
                 Err(error) => tracing::warn!(error = %Chain(&*error), address, "failed to renew certificate"),
             }
         }
     }
 
-    async fn renew_at(&self, address: &str) -> anyhow::Result<()> {
+    async fn renew_at(&self, credentials: &Credentials, address: &str) -> anyhow::Result<()> {
         let request = SigningRequest::create()?;
-        let channel = ClientTls::new(&self.credentials).connect(address, self.server_name.as_deref()).await?;
+        let channel = ClientTls::new(credentials).connect(address, self.server_name.as_deref()).await?;
         let mut client = IngestClient::new(channel);
         let response =
             client.renew_certificate(RenewCertificateRequest { signing_request: request.request_pem.clone() });
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await??;
         request.save(&response.into_inner().certificate, &self.files)?;
-        Ok(self.credentials.reload()?)
+        Ok(credentials.reload()?)
     }
 }

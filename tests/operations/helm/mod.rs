@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tiercel_tests::harness::run_bounded;
+use tiercel_tests::harness::{binary, run_bounded};
 
 #[test]
 fn chart_renders_valid_manifests() {
@@ -19,7 +19,9 @@ fn chart_renders_valid_manifests() {
         return;
     }
     let mut test = Command::new(tools.join("bin/python"));
-    test.arg(root.join("tests/operations/helm/test.py")).arg(root).env("PATH", path);
+    test.arg(root.join("tests/operations/helm/test.py"))
+        .arg(binary("tiercelctl").expect("it was built"))
+        .env("PATH", path);
     let output = run_bounded(&mut test, Duration::from_secs(280)).expect("python runs");
     assert!(
         output.status.success(),

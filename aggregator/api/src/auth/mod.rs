@@ -188,6 +188,21 @@ pub(crate) fn record_peer(connection: &TlsConnection, data: &mut Extensions) {
     }
 }
 
+/// Middleware of the listener without TLS: if `api.proxy.addresses` is set, it rejects all other clients.
+pub(crate) async fn require_proxy(
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, actix_web::Error> {
+    let api = request.app_data::<web::Data<Api>>().expect("the application has the API as its data");
+    match request.peer_addr().map(|peer| peer.ip().to_canonical()).filter(|peer| !api.auth.proxy.admits(*peer)) {
+        Some(peer) => {
+            let message = format!("this port is for proxies, and {peer} is none");
+            Err(ApiError::Forbidden { message, hint: "use HTTPS, or add it to api.proxy.addresses".to_owned() }.into())
+        }
+        None => next.call(request).await,
+    }
+}
+
 /// Middleware of each route: adds the [`Principal`] to a request, or rejects it with 401, or with 403 if the permission is
 /// missing.
 pub(crate) async fn authorize(

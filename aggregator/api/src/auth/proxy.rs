@@ -15,6 +15,10 @@ impl Proxies {
         self.0.addresses.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
+    pub(super) fn admits(&self, peer: IpAddr) -> bool {
+        self.0.addresses.is_empty() || self.contains(peer)
+    }
+
     pub(crate) fn client_address(&self, peer: Option<SocketAddr>, headers: &HeaderMap) -> IpAddr {
         let peer = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
         if !self.contains(peer) {

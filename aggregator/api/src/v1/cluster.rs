@@ -147,7 +147,7 @@ pub(crate) async fn doctor(api: web::Data<Api>) -> Result<web::Json<tiercel_rest
         nodes: nodes.collect(),
         voters: report.voters.len(),
         majority: report.majority,
-        warnings: report.warnings,
+        warnings: [&report.warnings[..], &api.notes].concat(),
     }))
 }
 

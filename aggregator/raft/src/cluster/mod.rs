@@ -30,7 +30,9 @@ use crate::cluster::status::{ClusterStatus, Leadership};
 use crate::disk::DiskTrend;
 use crate::failure::Failure;
 use crate::log::LogStore;
-use crate::protocol::peer_info::{BackupRecord, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest};
+use crate::protocol::peer_info::{
+    BackupRecord, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest,
+};
 use crate::protocol::proposal::{Admitted, ProposeError};
 use crate::protocol::types::{Member, NodeId, Raft};
 use crate::state_machine::SharedState;
@@ -79,6 +81,7 @@ pub(crate) struct Inner {
     /// State of the scheduled backups on this node; `None` without a schedule.
     pub(crate) backups: Mutex<Option<BackupRecord>>,
     components: Components,
+    pub(crate) exporter: Mutex<Option<ExporterClaim>>,
     /// Held during a membership change, because only one may be in progress.
     pub(crate) changes: tokio::sync::Mutex<()>,
     /// Whether a leadership transfer is in progress, during which the leader rejects proposals.
@@ -136,6 +139,7 @@ impl Cluster {
             leader_contact: Mutex::default(),
             backups: Mutex::default(),
             components: Components::default(),
+            exporter: Mutex::default(),
             changes: tokio::sync::Mutex::new(()),
             resigning: AtomicBool::new(false),
             stop,
@@ -225,6 +229,7 @@ impl Cluster {
             quarantine: divergence.quarantine_reason().map(str::to_owned),
             backups: self.own_backups(),
             components: self.components().all(),
+            exporter: self.exporter_claim(),
         }
     }
 

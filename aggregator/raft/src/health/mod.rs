@@ -1,6 +1,7 @@
 //! Health of a node: clock, certificate, disk, log writes, and the status of its peers.
 
 pub(crate) mod doctor;
+mod exporter;
 pub(crate) mod peer_monitor;
 mod state_difference;
 

@@ -80,6 +80,18 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
+    /// Set if the node exports the counters of alerts.
+    #[serde(default)]
+    pub exporter: Option<ExporterClaim>,
+}
+
+/// The claim of a node to export the counters of alerts for all.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExporterClaim {
+    /// The address at which it was scraped last.
+    pub target: String,
+    pub since: UnixMillis,
+    pub renewed_at: UnixMillis,
 }
 
 /// Durations of recent log writes including fsync, in microseconds.

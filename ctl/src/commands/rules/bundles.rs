@@ -13,8 +13,8 @@ use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1::Bundle;
 use tiercel_rest::{Empty, NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles};
 
-use super::oci::RegistryArguments;
 use super::sources;
+use super::sources::RegistryArguments;
 use crate::client::{Client, RequestError};
 use crate::import;
 use crate::output::{Output, lines, message, warn};

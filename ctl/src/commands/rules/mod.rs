@@ -1,7 +1,6 @@
 //! `rules ...`.
 
 mod bundles;
-mod oci;
 mod sources;
 
 use std::path::PathBuf;

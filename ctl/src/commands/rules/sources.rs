@@ -2,14 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use clap::Args;
 use tiercel_config::yaml::{self, Node};
+use tiercel_http_client::read_secret;
+use tiercel_oci::{Reference, Registry, is_rule_file};
 use tiercel_proto::v1::BundleFile;
 
-use super::oci::{self, Reference, RegistryArguments};
 use crate::import;
+use crate::output::message;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Registry of all oci:// sources")]
+pub(super) struct RegistryArguments {
+    /// User name.
+    #[arg(long, requires = "registry_password_file", value_name = "NAME")]
+    registry_user: Option<String>,
+
+    /// File with the password or access token.
+    #[arg(long, requires = "registry_user", value_name = "FILE")]
+    registry_password_file: Option<PathBuf>,
+
+    /// CA certificates to trust instead of those of the system (PEM).
+    #[arg(long, value_name = "FILE")]
+    registry_ca: Option<PathBuf>,
+}
 
 /// The texts of one source by file name, which is the order of loading.
 type Files = BTreeMap<String, String>;
@@ -19,9 +38,13 @@ pub(super) async fn read(sources: &[String], registry: &RegistryArguments) -> an
     let mut all = Vec::new();
     for source in sources {
         let path = Path::new(source);
-        let files = match Reference::parse(source).filter(|_| !path.exists()) {
+        let is_official = !source.contains('/') && source.contains([':', '@']);
+        let is_remote = (is_official || source.starts_with("oci://")) && !path.exists();
+        let files = match Reference::parse(source, None).filter(|_| is_remote) {
             Some(reference) => {
-                oci::pull(&reference, registry, is_yaml).await.with_context(|| format!("failed to pull {source}"))?
+                // The password and the CA are those of another registry.
+                let registry = (!is_official).then_some(registry);
+                pull(&reference, registry).await.with_context(|| format!("failed to pull {source}"))?
             }
             None if path.is_dir() => read_directory(path).with_context(|| format!("failed to read {source}"))?,
             None => read_file(path)?,
@@ -32,9 +55,15 @@ pub(super) async fn read(sources: &[String], registry: &RegistryArguments) -> an
     Ok(all)
 }
 
-/// Hidden files, such as `.gitlab-ci.yml`, contain no rules.
-fn is_yaml(name: &str) -> bool {
-    !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml"))
+async fn pull(reference: &Reference, arguments: Option<&RegistryArguments>) -> anyhow::Result<Files> {
+    let mut registry = Registry::default();
+    if let Some(RegistryArguments { registry_user, registry_password_file, registry_ca }) = arguments {
+        let password = registry_password_file.as_deref().map(read_secret).transpose().map_err(anyhow::Error::msg)?;
+        (registry.credentials, registry.ca_file) = (registry_user.clone().zip(password), registry_ca.clone());
+    }
+    let artifact = tiercel_oci::pull(reference, &registry).await?;
+    message(&format!("pulled {}", artifact.digest));
+    Ok(artifact.files)
 }
 
 /// Follows symbolic links, of which a mounted ConfigMap consists.
@@ -43,7 +72,7 @@ fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if is_yaml(&name) && !entry.path().is_dir() {
+        if is_rule_file(&name) && !entry.path().is_dir() {
             files.insert(name, import::read(&entry.path())?);
         }
     }
@@ -60,7 +89,7 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
     {
         let data = manifest.get("data").map(Node::entries).unwrap_or_default().iter();
         let files = data.filter_map(|(name, text)| Some((name.scalar()?.to_owned(), text.scalar()?.to_owned())));
-        return Ok(files.filter(|(name, _)| is_yaml(name)).collect());
+        return Ok(files.filter(|(name, _)| is_rule_file(name)).collect());
     }
     // The command before a pipe may have failed.
     ensure!(!text.trim().is_empty(), "{} is empty", path.display());

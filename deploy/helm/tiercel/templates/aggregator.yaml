@@ -1,105 +1,71 @@
-{{- include "tiercel.convertFalcoValues" . }}
-{{- $name := printf "%s-aggregator" (include "tiercel.name" .) }}
-{{- $labels := include "tiercel.labels" (list "aggregator" .) }}
+{{- include "tiercel.values" . }}
+{{- $service := include "tiercel.name" . }}
+{{- $name := printf "%s-aggregator" $service }}
+{{- $aggregator := list "aggregator" . }}
+{{- $metadata := include "tiercel.metadata" (prepend $aggregator $name) }}
+{{- $selector := include "tiercel.selector" $aggregator }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
-{{- $falcosidekick := dig "config" dict (.Values.falcosidekick | default dict) }}
-{{- $writesReports := eq (toString ($falcosidekick.policyreport).enabled) "true" }}
-{{- range $config.receivers }}
-  {{- if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}
-{{- end }}
-{{- $user := include "tiercel.firstUser" . }}
-{{- $ownConfig := deepCopy $config }}
-{{- range list "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog" }}
-  {{- $_ := unset $ownConfig . }}
-{{- end }}
-{{- if and $falcosidekick .Values.aggregator.config.receivers }}
-  {{- fail "set the receivers either in aggregator.config or in falcosidekick.config; `tiercelctl config import` converts the latter" }}
-{{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  {{- if ne (int .spec.replicas) (int $.Values.aggregator.replicas) }}
-    {{- fail "aggregator.replicas cannot be changed after the installation" }}
+{{- $imported := include "tiercel.importedValues" $aggregator }}
+{{- $sidekick := .Values.ofFalco.falcosidekick | default dict }}
+{{- if eq (toString $sidekick.enabled) "false" }}{{ $sidekick = dict }}{{ end }}
+{{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
+{{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
+{{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
+{{- $restarts := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
+{{- $persistence := .Values.aggregator.persistence }}
+{{- with lookup "apps/v1" "StatefulSet" (include "tiercel.namespace" .) $name }}
+  {{- if gt (int (.status).readyReplicas) (int $.Values.aggregator.replicas) }}
+    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/kubernetes.md" }}
+  {{- end }}
+  {{- $claim := (first (.spec.volumeClaimTemplates | default (list dict))).spec | default dict }}
+  {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") $persistence.storageClassName)) }}
+    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/kubernetes.md" }}
   {{- end }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 data:
   aggregator.yaml: | {{- toYaml $config | nindent 4 }}
+{{- with $imported }}
 ---
-{{- if and $falcosidekick (not $falcosidekick.existingSecret) }}
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ $name }}-falcosidekick
-  labels: {{- $labels | nindent 4 }}
-stringData:
-  config.yaml: | {{- toYaml $falcosidekick | nindent 4 }}
----
+{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-falco" $name)) }}
+data: {values.yaml: {{ b64enc . }}}
 {{- end }}
-{{- if $user }}
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name }}-admin
-  labels: {{- $labels | nindent 4 }}
-stringData:
-  password: {{ (splitn ":" 2 $user)._1 | quote }}
 ---
-{{- end }}
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-  annotations: {{- toYaml .Values.aggregator.serviceAccountAnnotations | nindent 4 }}
----
+{{ $metadata }}
+  {{- $aws := ($sidekick.config).aws | default dict }}
+  {{- $role := and $aws.rolearn (ne (toString $aws.useirsa) "false") | empty | ternary dict (dict "eks.amazonaws.com/role-arn" $aws.rolearn) }}
+  {{- with merge dict .Values.aggregator.serviceAccountAnnotations $role }}
+  annotations: {{ toJson . }}
+  {{- end }}
 {{- if $writesReports }}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
-rules:
-  - {apiGroups: [wgpolicyk8s.io], resources: [policyreports, clusterpolicyreports], verbs: [create]}
-  - apiGroups: [wgpolicyk8s.io]
-    resources: [policyreports, clusterpolicyreports]
-    resourceNames: [falco-policy-report, falco-cluster-policy-report]
-    verbs: [get, update]
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-{{ $name }}}
-subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
----
+{{ include "tiercel.clusterRole" (list $name (include "tiercel.reportRules" .) "aggregator" .) }}
 {{- end }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.aggregator.replicas }}
-  # The number of a pod is the ID of its member, unless that has replaced another one.
+  # The number of a pod is the ID of its member, unless that has joined later.
   ordinals: {start: 1}
   # The members form a cluster as soon as all are running. Updates restart one after the other.
   podManagementPolicy: Parallel
   # A restarted member is ready before the leader has found its new address.
   minReadySeconds: 30
-  selector:
-    matchLabels: {{- include "tiercel.selector" (list "aggregator" .) | nindent 6 }}
+  selector: {matchLabels: {{ $selector }}}
   template:
     metadata:
-      labels: {{- merge (fromYaml $labels) .Values.aggregator.podLabels | toYaml | nindent 8 }}
+      labels: {{ include "tiercel.labels" (list "aggregator" .Values.aggregator.podLabels .) }}
       annotations:
-        # The aggregators use changes of all other keys without a restart.
-        checksum/config: {{ list $ownConfig $falcosidekick | toYaml | sha256sum }}
+        checksum/config: {{ list $restarts $imported | toYaml | sha256sum }}
         {{- with .Values.aggregator.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
@@ -110,62 +76,44 @@ spec:
       # On SIGTERM, an aggregator transfers leadership and completes requests.
       terminationGracePeriodSeconds: 60
       {{- include "tiercel.unprivilegedPod" . | nindent 6 }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      tolerations: {{- toYaml .Values.aggregator.tolerations | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.aggregator.nodeSelector | nindent 8 }}
-      affinity: {{- toYaml .Values.aggregator.affinity | nindent 8 }}
+      {{- include "tiercel.placement" $aggregator | nindent 6 }}
       topologySpreadConstraints:
         {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-        - topologyKey: {{ . }}
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "tiercel.selector" (list "aggregator" $) | nindent 14 }}
+        - {topologyKey: {{ . }}, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ $selector }}}}
         {{- end }}
-      {{- if $falcosidekick }}
-      initContainers:
-        # Adds the receivers in `falcosidekick.config` to the configuration.
-        - name: import
-          {{- include "tiercel.image" (list "aggregator" .) | nindent 10 }}
-          command:
-            - tiercelctl
-            - config
-            - import
-            - falcosidekick
-            - /etc/falcosidekick{{ if not $falcosidekick.existingSecret }}/config.yaml{{ end }}
-            - --base=/etc/tiercel/config/aggregator.yaml
-            - --output-dir=/run/tiercel
-          {{- include "tiercel.unprivileged" . | nindent 10 }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
-            - {name: falcosidekick, mountPath: /etc/falcosidekick, readOnly: true}
-            - {name: imported, mountPath: /run/tiercel}
+      {{- if $imported }}
+      initContainers: {{- include "tiercel.import" $aggregator | nindent 8 }}
+          {{- with .Values.aggregator.env }}
+          env: {{ toJson . }}
+          {{- end }}
       {{- end }}
       containers:
         - name: aggregator
-          {{- include "tiercel.image" (list "aggregator" .) | nindent 10 }}
+          {{- include "tiercel.image" $aggregator | nindent 10 }}
           command:
             - sh
             - -ec
-            # A pod whose volume was lost joins with a token and gets a new ID. The file `joined` outlives the token.
+            # A pod with an empty volume joins the cluster if there is one. The file `joined` has the token until it is a voter.
             - |
-              token=/etc/tiercel/join/$TIERCEL_AGGREGATOR__NODE__NAME joined=/var/lib/tiercel/aggregator/joined
-              if [ -e $token ] || [ -e $joined ]; then
-                : >$joined
-                unset TIERCEL_AGGREGATOR__NODE__ID
-                export TIERCEL_AGGREGATOR__CLUSTER__JOIN__TOKEN_FILE=$token
+              trap exit TERM
+              pod=$TIERCEL_AGGREGATOR__NODE__NAME
+              cd /var/lib/tiercel/aggregator
+              cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
+              while [ -e /etc/tiercel/pause/$pod ]; do sleep 1; done
+              if [ ! -e log.redb ] && [ ! -e joined ] && cluster status >/dev/null 2>&1; then
+                until token=$(cluster add $pod --raft $pod.{{ $name }}:5051 --ingest $pod.{{ $name }}:5050); do sleep 5; done
+                echo "$token" >joined
               fi
-              exec "$0" "$@"
-            - tiercel-aggregator
-            - run
-            - --config={{ ternary "/run/tiercel" "/etc/tiercel/config" (not (empty $falcosidekick)) }}/aggregator.yaml
+              if [ -e joined ]; then
+                unset TIERCEL_AGGREGATOR__NODE__ID
+                export TIERCEL_AGGREGATOR__CLUSTER__JOIN__TOKEN_FILE=$PWD/joined
+                { [ -s joined ] && cluster promote $pod --wait && : >joined; } &
+              fi
+              exec tiercel-aggregator run --config $CONFIG
           env:
-            - name: TIERCEL_AGGREGATOR__NODE__ID
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - name: TIERCEL_AGGREGATOR__NODE__NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: CONFIG, value: {{ empty $imported | ternary "/etc/tiercel/config" "/run/tiercel" }}/aggregator.yaml}
+            - {name: TIERCEL_AGGREGATOR__NODE__ID, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
+            - {name: TIERCEL_AGGREGATOR__NODE__NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
             {{- if .Values.certificates.create }}
             # The job creates a certificate for each pod.
             - {name: TIERCEL_AGGREGATOR__TLS__CERT_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__NODE__NAME).crt}
@@ -183,101 +131,95 @@ spec:
             - {name: raft, containerPort: 5051}
             - {name: http-input, containerPort: 2801}
             - {name: api, containerPort: 2802}
+            - {name: api-http, containerPort: 2803}
           # After an unclean stop, the member reads its whole log first.
           startupProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 15, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: api, scheme: HTTPS}, periodSeconds: 5, timeoutSeconds: 5}
-          resources: {{- toYaml .Values.aggregator.resources | nindent 12 }}
+          resources: {{ toJson .Values.aggregator.resources }}
           volumeMounts:
-            - {name: config, mountPath: /etc/tiercel/config, readOnly: true}
-            - {name: certs, mountPath: /etc/tiercel/certs, readOnly: true}
-            - {name: join, mountPath: /etc/tiercel/join, readOnly: true}
+            - {name: tiercel-config, mountPath: /etc/tiercel/config, readOnly: true}
+            - {name: tiercel-certs, mountPath: /etc/tiercel/certs, readOnly: true}
+            - {name: tiercel-pause, mountPath: /etc/tiercel/pause, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
-            {{- if $user }}
-            - {name: admin, mountPath: /etc/tiercel/admin, readOnly: true}
-            {{- end }}
             {{- if .Values.aggregator.secretName }}
-            - {name: secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
+            - {name: tiercel-secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
-            {{- if $falcosidekick }}
-            - {name: imported, mountPath: /run/tiercel}
+            {{- if $imported }}
+            - {name: tiercel-imported, mountPath: /run/tiercel, readOnly: true}
             {{- end }}
             {{- with .Values.aggregator.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
-        - {name: config, configMap: {name: {{ $name }}}}
-        - {name: certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
-        - {name: join, secret: {secretName: {{ $name }}-join, optional: true, defaultMode: 0440}}
-        {{- if $user }}
-        - {name: admin, secret: {secretName: {{ $name }}-admin, defaultMode: 0440}}
-        {{- end }}
+        - {name: tiercel-config, configMap: {name: {{ $name }}}}
+        - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
+        - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
         {{- with .Values.aggregator.secretName }}
-        - {name: secrets, secret: {secretName: {{ . }}, defaultMode: 0440}}
+        - {name: tiercel-secrets, secret: {secretName: {{ . }}, defaultMode: 0440}}
         {{- end }}
-        {{- if $falcosidekick }}
-        - {name: falcosidekick, secret: {secretName: {{ default (printf "%s-falcosidekick" $name) $falcosidekick.existingSecret }}, defaultMode: 0440}}
-        - {name: imported, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
+        {{- if $imported }}
+        - {name: tiercel-falco, secret: {secretName: {{ $name }}-falco, defaultMode: 0440}}
+        - {name: tiercel-imported, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
+        {{- with list ($sidekick.config).existingSecret ($sidekick.webui).existingSecret | compact | uniq }}
+        - {name: tiercel-variables, projected: {defaultMode: 0440, sources: [{{ range . }}{secret: {name: {{ . }}}}, {{ end }}]}}
+        {{- else }}
+        - {name: tiercel-variables, emptyDir: {}}
         {{- end }}
-        {{- if not .Values.aggregator.persistence.enabled }}
+        {{- end }}
+        {{- if not $persistence.enabled }}
         - {name: data, emptyDir: {}}
         {{- end }}
         {{- with .Values.aggregator.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
-  {{- if .Values.aggregator.persistence.enabled }}
+  {{- if $persistence.enabled }}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.aggregator.persistence.storageClassName }}
+        volumeMode: Filesystem
+        {{- with $persistence.storageClassName }}
         storageClassName: {{ . }}
         {{- end }}
-        resources: {requests: {storage: {{ .Values.aggregator.persistence.size }}}}
+        resources: {requests: {storage: {{ $persistence.size }}}}
   {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "tiercel.selector" (list "aggregator" .) | nindent 6 }}
+{{ $metadata }}
+spec: {maxUnavailable: 1, selector: {matchLabels: {{ $selector }}}}
 ---
 # Names of the single members, for each other and for agents.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "tiercel.selector" (list "aggregator" .) | nindent 4 }}
-  ports:
-    - {name: ingest, port: 5050}
-    - {name: raft, port: 5051}
+  selector: {{ $selector }}
+  ports: [{name: ingest, port: 5050}, {name: raft, port: 5051}]
 ---
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ include "tiercel.name" . }}
-  labels: {{- $labels | nindent 4 }}
-  annotations: {{- toYaml .Values.aggregator.service.annotations | nindent 4 }}
+{{ include "tiercel.metadata" (prepend $aggregator $service) }}
+  annotations: {{ merge dict .Values.aggregator.service.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2801") | toJson }}
 spec:
   type: {{ .Values.aggregator.service.type }}
-  selector: {{- include "tiercel.selector" (list "aggregator" .) | nindent 4 }}
-  ports:
-    - {name: api, port: 2802, appProtocol: https}
-    - {name: http-input, port: 2801}
-    - {name: ingest, port: 5050}
+  selector: {{ $selector }}
+  ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}]
+
+{{- define "tiercel.reportRules" -}}
+- {apiGroups: [wgpolicyk8s.io], resources: [policyreports, clusterpolicyreports], verbs: [create]}
+- apiGroups: [wgpolicyk8s.io]
+  resources: [policyreports, clusterpolicyreports]
+  resourceNames: [falco-policy-report, falco-cluster-policy-report]
+  verbs: [get, update]
+{{- end }}
 
 {{- define "tiercel.aggregatorConfig" -}}
 {{- $name := include "tiercel.name" . -}}
-listen: {ingest: "0.0.0.0:5050", raft: "0.0.0.0:5051", http_input: "0.0.0.0:2801", api: "0.0.0.0:2802"}
+listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
 tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt, key_file: /etc/tiercel/certs/tls.key}
-{{- with include "tiercel.firstUser" . }}
-api: {admin_name: {{ (splitn ":" 2 .)._0 | quote }}, admin_password_file: /etc/tiercel/admin/password}
-{{- end }}
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
   key_file: /etc/tiercel/certs/agent-ca.key

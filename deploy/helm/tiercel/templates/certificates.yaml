@@ -1,19 +1,15 @@
-{{- include "tiercel.convertFalcoValues" . }}
+{{- include "tiercel.values" . }}
 {{- if .Values.certificates.create }}
 {{- $name := printf "%s-certificates" (include "tiercel.name" .) }}
-{{- $labels := include "tiercel.labels" (list "certificates" .) }}
+{{- $metadata := include "tiercel.metadata" (list $name "certificates" .) }}
 {{- $pod := include "tiercel.certificatesPod" . }}
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 rules:
   - apiGroups: [""]
     resources: [secrets]
@@ -22,28 +18,21 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
-subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "tiercel.namespace" . }}}]
 ---
 # A job cannot be changed, so each content has another name.
 apiVersion: batch/v1
 kind: Job
-metadata:
-  name: {{ $name }}-{{ sha256sum $pod | trunc 8 }}
-  labels: {{- $labels | nindent 4 }}
+{{ include "tiercel.metadata" (list (printf "%s-%s" $name (sha256sum $pod | trunc 8)) "certificates" .) }}
 spec:
   backoffLimit: 20
   template: {{- $pod | nindent 4 }}
 ---
 apiVersion: batch/v1
 kind: CronJob
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+{{ $metadata }}
 spec:
   # Certificates are valid for a year, and replaced when 30 days are left.
   schedule: "17 3 * * 1"
@@ -56,17 +45,12 @@ spec:
 
 {{- define "tiercel.certificatesPod" -}}
 {{- $name := include "tiercel.name" . -}}
-metadata:
-  labels: {{- include "tiercel.selector" (list "certificates" .) | nindent 4 }}
+metadata: {labels: {{ include "tiercel.selector" (list "certificates" .) }}}
 spec:
   serviceAccountName: {{ $name }}-certificates
   restartPolicy: OnFailure
   {{- include "tiercel.unprivilegedPod" . | nindent 2 }}
-  {{- with .Values.imagePullSecrets }}
-  imagePullSecrets: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  tolerations: {{- toYaml .Values.aggregator.tolerations | nindent 4 }}
-  nodeSelector: {{- toYaml .Values.aggregator.nodeSelector | nindent 4 }}
+  {{- include "tiercel.placement" (list "aggregator" .) | nindent 2 }}
   containers:
     - name: certificates
       {{- include "tiercel.image" (list "aggregator" .) | nindent 6 }}
@@ -75,17 +59,16 @@ spec:
         - kubernetes
         - {{ $name }}
         - --trust-domain={{ .Values.certificates.trustDomain }}
-        - --replicas={{ .Values.aggregator.replicas }}
-        {{- range list "" (printf ".%s" .Release.Namespace) (printf ".%s.svc" .Release.Namespace) }}
+        # For all that can be added later.
+        - --replicas=5
+        {{- range list "" (printf ".%s" (include "tiercel.namespace" .)) (printf ".%s.svc" (include "tiercel.namespace" .)) }}
         - --dns={{ $name }}{{ . }}
         {{- end }}
         {{- range compact (list .Values.ingress.host .Values.httpRoute.host) }}
-        - --dns={{ . }}
+        - --dns={{ trimPrefix "*." . }}
         {{- end }}
       {{- include "tiercel.unprivileged" . | nindent 6 }}
       volumeMounts: [{name: memory, mountPath: /tmp}]
-      resources:
-        requests: {cpu: 10m, memory: 16Mi}
-        limits: {memory: 64Mi}
+      resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}
   volumes: [{name: memory, emptyDir: {medium: Memory, sizeLimit: 1Mi}}]
 {{- end }}

@@ -1,16 +1,13 @@
-{{- include "tiercel.convertFalcoValues" . }}
+{{- include "tiercel.values" . }}
 {{- $name := include "tiercel.name" . }}
 {{- with .Values.monitoring.serviceMonitor }}
 {{- if .enabled }}
 {{- range $component, $port := dict "agent" "metrics" "aggregator" "http-input" }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
-metadata:
-  name: {{ $name }}-{{ $component }}
-  labels: {{- merge (include "tiercel.labels" (list $component $) | fromYaml) $.Values.monitoring.serviceMonitor.labels | toYaml | nindent 4 }}
+{{ include "tiercel.metadata" (list (printf "%s-%s" $name $component) $component $.Values.monitoring.serviceMonitor.labels $) }}
 spec:
-  selector:
-    matchLabels: {{- include "tiercel.selector" (list $component $) | nindent 6 }}
+  selector: {matchLabels: {{ include "tiercel.selector" (list $component $) }}}
   endpoints:
     - {{ set (pick $.Values.monitoring.serviceMonitor "interval" "scrapeTimeout" "relabelings") "port" $port | toJson }}
 ---
@@ -21,9 +18,7 @@ spec:
 {{- if .enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-metadata:
-  name: {{ $name }}
-  labels: {{- merge (include "tiercel.labels" (list "aggregator" $) | fromYaml) .labels | toYaml | nindent 4 }}
+{{ include "tiercel.metadata" (list $name "aggregator" .labels $) }}
 spec:
   {{- $.Files.Get "prometheus-rules.yaml" | replace "docs/alerts.md" (.runbookUrl | default "docs/alerts.md") | nindent 2 }}
 ---
@@ -34,10 +29,10 @@ spec:
 {{- range $path, $_ := $.Files.Glob "dashboards/*.json" }}
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: {{ $name }}-{{ base $path | trimSuffix ".json" }}
-  labels: {{- merge (include "tiercel.labels" (list "aggregator" $) | fromYaml) $.Values.monitoring.dashboards.labels | toYaml | nindent 4 }}
-  annotations: {{- toYaml $.Values.monitoring.dashboards.annotations | nindent 4 }}
+{{ include "tiercel.metadata" (list (printf "%s-%s" $name (base $path | trimSuffix ".json")) "aggregator" $.Values.monitoring.dashboards.labels $) }}
+  {{- with $.Values.monitoring.dashboards.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 data:
   {{ base $path }}: {{ $.Files.Get $path | toJson }}
 ---

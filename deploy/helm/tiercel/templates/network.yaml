@@ -1,71 +1,88 @@
-{{- include "tiercel.convertFalcoValues" . }}
+{{- include "tiercel.values" . }}
 {{- $name := include "tiercel.name" . }}
+{{- $aggregator := list "aggregator" . }}
+{{- $selector := include "tiercel.selector" $aggregator }}
 {{- if .Values.networkPolicy.enabled }}
 # All ports of the aggregators require certificates or tokens. Only members need to reach each other by Raft.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata:
-  name: {{ $name }}-aggregator
-  labels: {{- include "tiercel.labels" (list "aggregator" .) | nindent 4 }}
+{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-aggregator" $name)) }}
 spec:
-  podSelector:
-    matchLabels: {{- include "tiercel.selector" (list "aggregator" .) | nindent 6 }}
+  podSelector: {matchLabels: {{ $selector }}}
   ingress:
-    - ports: [{port: ingest}, {port: http-input}, {port: api}]
-    - ports: [{port: raft}]
-      from:
-        - podSelector:
-            matchLabels: {{- include "tiercel.selector" (list "aggregator" .) | nindent 14 }}
+    - ports: [{{ range list "ingest" "http-input" "api" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
+    - {ports: [{port: raft, protocol: TCP}], from: [{podSelector: {matchLabels: {{ $selector }}}}]}
+    {{- if include "tiercel.hasProxy" . }}
+    - {ports: [{port: api-http, protocol: TCP}]{{ with .Values.networkPolicy.proxies }}, from: {{ toJson . }}{{ end }}}
+    {{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata:
-  name: {{ $name }}-agent
-  labels: {{- include "tiercel.labels" (list "agent" .) | nindent 4 }}
+{{ include "tiercel.metadata" (list (printf "%s-agent" $name) "agent" .) }}
 spec:
-  podSelector:
-    matchLabels: {{- include "tiercel.selector" (list "agent" .) | nindent 6 }}
-  ingress:
-    - ports: [{port: 8765}, {port: 5060}{{ with include "tiercel.auditPort" . }}, {port: {{ . }}}{{ end }}]
+  podSelector: {matchLabels: {{ include "tiercel.selector" (list "agent" .) }}}
+  {{- $ports := list 8765 5060 (include "tiercel.auditPort" . | default 9765) }}
+  {{- range .Values.agent.services }}{{ range .ports }}{{ $ports = append $ports (default .port .targetPort) }}{{ end }}{{ end }}
+  ingress: [{ports: [{{ range toStrings $ports | uniq }}{port: {{ . }}, protocol: TCP}, {{ end }}]}]
+{{- end }}
+{{- with .Values.uiService }}
+{{- if .enabled }}
 ---
+# Clients from outside of the cluster get the port with TLS, which redirects http://.
+apiVersion: v1
+kind: Service
+{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-falcosidekick-ui" $.Release.Name)) }}
+  {{- with .annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ .type }}
+  selector: {{ $selector }}
+  ports: [{name: http, port: {{ .port }}, targetPort: {{ eq .type "ClusterIP" | ternary 2803 2802 }}{{ if eq .type "NodePort" }}, nodePort: {{ .nodePort }}{{ end }}}]
+{{- end }}
+{{- end }}
+{{- if or .Values.ingress.enabled .Values.httpRoute.enabled }}
+---
+apiVersion: v1
+kind: Service
+{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-proxy" $name)) }}
+spec: {selector: {{ $selector }}, ports: [{name: http, port: 2803}]}
 {{- end }}
 {{- with .Values.ingress }}
 {{- if .enabled }}
+---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata:
-  name: {{ $name }}
-  labels: {{- include "tiercel.labels" (list "aggregator" $) | nindent 4 }}
-  annotations: {{- toYaml .annotations | nindent 4 }}
+{{ include "tiercel.metadata" (prepend $aggregator $name) }}
+  {{- with omit (.annotations | default dict) "nginx.ingress.kubernetes.io/backend-protocol" }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   {{- with .className }}
   ingressClassName: {{ . }}
   {{- end }}
   {{- with .tlsSecretName }}
-  tls: [{hosts: [{{ $.Values.ingress.host }}], secretName: {{ . }}}]
+  tls: [{hosts: {{ list $.Values.ingress.host | compact | toJson }}, secretName: {{ . }}}]
   {{- end }}
   rules:
-    - host: {{ required "ingress.host is required" .host }}
-      http:
-        paths:
-          - path: /
-            pathType: Prefix
-            backend: {service: {name: {{ $name }}, port: {name: api}}}
----
+    - http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-proxy, port: {name: http}}}}]}
+      {{- with .host }}
+      host: {{ quote . }}
+      {{- end }}
 {{- end }}
 {{- end }}
 {{- with .Values.httpRoute }}
 {{- if .enabled }}
-# The gateway must connect by HTTPS: see BackendTLSPolicy in its documentation.
+---
+# With the defaults of the API server, which Argo CD would show as a difference.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
-metadata:
-  name: {{ $name }}
-  labels: {{- include "tiercel.labels" (list "aggregator" $) | nindent 4 }}
+{{ include "tiercel.metadata" (prepend $aggregator $name) }}
 spec:
-  parentRefs: {{- toYaml .parentRefs | nindent 4 }}
-  hostnames: [{{ required "httpRoute.host is required" .host }}]
+  parentRefs: [{{ range .parentRefs }}{{ merge . (dict "group" "gateway.networking.k8s.io" "kind" "Gateway") | toJson }}, {{ end }}]
+  hostnames: [{{ required "httpRoute.host is required" .host | quote }}]
   rules:
-    - backendRefs: [{name: {{ $name }}, port: 2802}]
+    - matches: [{path: {type: PathPrefix, value: /}}]
+      backendRefs: [{group: "", kind: Service, name: {{ $name }}-proxy, port: 2803, weight: 1}]
 {{- end }}
 {{- end }}

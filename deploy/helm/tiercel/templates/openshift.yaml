@@ -1,12 +1,10 @@
-{{- include "tiercel.convertFalcoValues" . }}
+{{- include "tiercel.values" . }}
 {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
 {{- $name := printf "%s-agent" (include "tiercel.name" .) }}
 apiVersion: security.openshift.io/v1
 kind: SecurityContextConstraints
-metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- include "tiercel.labels" (list "agent" .) | nindent 4 }}
-users: ["system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}"]
+metadata: {name: {{ include "tiercel.namespace" . }}-{{ $name }}, labels: {{ include "tiercel.labels" (list "agent" .) }}}
+users: ["system:serviceaccount:{{ include "tiercel.namespace" . }}:{{ $name }}"]
 groups: []
 allowHostPID: true
 allowHostDirVolumePlugin: true

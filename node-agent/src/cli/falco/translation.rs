@@ -69,6 +69,7 @@ impl FalcoConfig {
         Ok(RulesConfig {
             files,
             builtin: false,
+            pull: None,
             options: self.settings.load.clone(),
             watch: self.settings.watch_files,
             settings_files: [&self.files[..], &missing].concat(),

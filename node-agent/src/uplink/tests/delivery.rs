@@ -34,6 +34,7 @@ impl Setup {
         UplinkConfig {
             aggregators: aggregators.iter().map(ToString::to_string).collect(),
             server_name: None,
+            join: None,
             tls: self.pki.issue(Role::Agent, &format!("web-{}", self.cluster.read(|counts| counts.agents.len()))),
             spool: SpoolOptions { directory: self.spool.path().to_owned(), bytes_max: 64 * 1024 * 1024 },
             agent_version: "0.1.0".to_owned(),
@@ -138,7 +139,7 @@ async fn certificate_is_renewed_before_it_expires() {
     let agent = start(UplinkConfig { tls: tls.clone(), ..setup.config(&[&aggregator.address]) }, None).unwrap();
     let days_left = || inspect(&tls.certificate).unwrap().days_left(SystemTime::now());
     wait_until("the renewal", || days_left() == 89).await;
-    assert!(agent.verify_certificate().is_ok());
+    assert!(agent.verify_certificate().unwrap().is_ok());
 }
 
 #[actix::test]

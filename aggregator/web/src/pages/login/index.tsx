@@ -61,6 +61,12 @@ export function LoginForm() {
       }}
     >
       <h1>{isNew ? "Set your password" : "Log in"}</h1>
+      {!isSecureContext && (
+        <p class="bad" role="alert">
+          Logins need HTTPS. <a href={location.href.replace("http:", "https:")}>Open this page with HTTPS</a>, or give
+          the proxy a certificate.
+        </p>
+      )}
       {!isNew && (
         <label class="field">
           <span>User name</span>

@@ -1,11 +1,9 @@
-{{- include "tiercel.convertFalcoValues" . }}
+{{- include "tiercel.values" . }}
 {{- $name := include "tiercel.name" . }}
 # `helm test`: succeeds when all members are reachable and up to date, and an agent is connected.
 apiVersion: v1
 kind: Pod
-metadata:
-  name: {{ $name }}-test
-  labels: {{- include "tiercel.labels" (list "test" .) | nindent 4 }}
+{{ include "tiercel.metadata" (list (printf "%s-test" $name) "test" .) }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -13,9 +11,7 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   {{- include "tiercel.unprivilegedPod" . | nindent 2 }}
-  {{- with .Values.imagePullSecrets }}
-  imagePullSecrets: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "tiercel.placement" (list "aggregator" .) | nindent 2 }}
   containers:
     - name: test
       {{- include "tiercel.image" (list "aggregator" .) | nindent 6 }}
@@ -31,7 +27,7 @@ spec:
           echo "no agent is connected; see the log of the DaemonSet {{ $name }}-agent"
           exit 1
       env:
-        - {name: TIERCEL_SERVER, value: "https://{{ $name }}:2802"}
+        - {name: TIERCEL_SERVER, value: "https://{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802"}
         - {name: TIERCEL_CA, value: /etc/tiercel/certs/ca.crt}
         - {name: TIERCEL_CERT, value: /etc/tiercel/certs/client.crt}
         - {name: TIERCEL_KEY, value: /etc/tiercel/certs/client.key}

@@ -1,0 +1,110 @@
+# Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/kubernetes.md.
+
+# The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart.
+# `localhost` is for images of `make packages` that were imported on each node.
+images:
+  registry: localhost
+  tag: ""
+  # Pods run only on these nodes.
+  architectures: [amd64]
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Prefix of all names. Default: the name of the release.
+fullnameOverride: ""
+namespaceOverride: ""
+
+# `builtin`, or `falco` for the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml).
+# `auto` is `falco` if there are `customRules` or other values of Falco's chart.
+rules: auto
+
+# Rule files by name, loaded after these:
+#   customRules:
+#     shop.yaml: |-
+#       - rule: ...
+customRules: {}
+
+# Keys from `tiercelctl rules keygen`. Agents then accept rule bundles, which replace the rules above, and read the labels
+# of their nodes. See docs/fleet-rules.md.
+ruleBundles: {publicKeys: []}
+
+# One on each node.
+agent:
+  # Keys of agent.yaml, such as {outputs: {stdout: {format: json}}}.
+  config: {}
+  # 30 MiB are used on an idle node. There is no CPU limit, because a throttled agent drops events.
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  tolerations: [{operator: Exists}]
+  nodeSelector: {}
+  affinity: {}
+  # Default: a class of the chart, with which the agent also starts on full nodes.
+  priorityClassName: ""
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 10%}}
+  podAnnotations: {}
+  podLabels: {}
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  # Further Services, each with `name` and the keys of `spec`.
+  services: []
+
+aggregator:
+  # 1, 3 or 5; three tolerate the failure of one. Before you reduce it, remove members from the cluster.
+  replicas: 3
+  # Keys of aggregator.yaml, such as `route` and `receivers`. By default, notifications are printed to the log.
+  config: {}
+  # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`.
+  secretName: ""
+  # Storage class and size of the volume of each aggregator. Without volumes, `enabled: false`, a deleted pod cannot rejoin
+  # its cluster: use this only for a trial with one replica.
+  persistence: {enabled: true, storageClassName: "", size: 10Gi}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  tolerations: []
+  nodeSelector: {}
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  # For identities of cloud providers.
+  serviceAccountAnnotations: {}
+  env: []
+  volumes: []
+  volumeMounts: []
+  # Service of the web UI, of the REST API and of the input for Falco.
+  service: {type: ClusterIP, annotations: {}}
+
+# A Service of only the web UI, with the name of falcosidekick-ui: RELEASE-falcosidekick-ui.
+uiService: {enabled: false, type: ClusterIP, port: 2802, nodePort: 30282, annotations: {}}
+
+# The web UI behind a proxy that ends TLS, which logins need.
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  annotations: {}
+  # Secret with the certificate for the host.
+  tlsSecretName: ""
+httpRoute: {enabled: false, parentRefs: [], host: ""}
+
+# A job creates the CA and all certificates as Secrets, and renews them. With `create: false`, these Secrets must exist.
+certificates: {create: true, trustDomain: tiercel}
+
+# Certificates of Falco's gRPC API on port 5060 of the agents, in PEM, or a Secret with ca.crt, server.crt and server.key.
+# They are in /etc/falco/certs, and those for `falco.http_output.mtls` in its directory `client`.
+certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}, existingClientSecret: "", client: {crt: "", key: ""}}
+
+# `proxies` are the peers that can reach the web UI without TLS, as in `from` of a NetworkPolicy. Default: all.
+networkPolicy: {enabled: true, proxies: []}
+
+# For the Prometheus Operator and the sidecar of Grafana. `labels` are those that they select.
+monitoring:
+  # Also accepts `scrapeTimeout`.
+  serviceMonitor: {enabled: false, labels: {}, interval: 30s, relabelings: []}
+  # `runbookUrl` is where you publish this chapter of the manual.
+  prometheusRule: {enabled: false, labels: {}, runbookUrl: docs/alerts.md}
+  dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}

@@ -1,0 +1,74 @@
+//! Checks `rules`.
+
+use std::time::Duration;
+
+use tiercel_alert::Priority;
+use tiercel_config::{Document, Located};
+use tiercel_detection::rule::{AddedField, Addition, Selector, Switch};
+use tiercel_detection::{LoadOptions, Matching};
+use tiercel_oci::Reference;
+
+use super::raw::{RawAddition, RawMatching, RawPull, RawRules, RawSelector, RawSwitch};
+use super::{PullConfig, RulesConfig};
+
+pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
+    let minimum_priority = raw.minimum_priority.and_then(|text| {
+        let priority = Priority::from_name(&text.value);
+        if priority.is_none() {
+            let names = Priority::ALL.map(|priority| priority.name().to_lowercase()).join(", ");
+            document.error(&text, format!("expected one of {names}, found `{}`", text.value));
+        }
+        priority
+    });
+    RulesConfig {
+        files: raw.files,
+        builtin: raw.builtin,
+        pull: pull(raw.pull, document),
+        options: LoadOptions {
+            matching: match raw.matching {
+                None | Some(RawMatching::First) => Matching::First,
+                Some(RawMatching::All) => Matching::All,
+            },
+            minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
+            switches: raw.switches.into_iter().filter_map(|raw| switch(&raw, document)).collect(),
+            additions: raw.append_output.into_iter().map(addition).collect(),
+            ..LoadOptions::default()
+        },
+        watch: raw.watch.unwrap_or(true),
+        settings_files: Vec::new(),
+        with_audit,
+    }
+}
+
+fn pull(raw: RawPull, document: &mut Document) -> Option<PullConfig> {
+    let RawPull { artifacts: texts, files, at_start, interval, mirror, credentials_file, ca_file, plain_http } = raw;
+    let mut artifacts = Vec::new();
+    for text in &texts {
+        match Reference::parse(&text.value, mirror.as_deref()) {
+            Some(reference) => artifacts.push(reference),
+            None => document.error(text, "expected a name such as falco-rules:5, HOST/NAME:TAG or HOST/NAME@DIGEST"),
+        }
+    }
+    let at_start = at_start.unwrap_or(true);
+    let interval = interval.map(|interval| interval.0).filter(|interval| *interval > Duration::ZERO);
+    let config = PullConfig { artifacts, files, at_start, interval, credentials_file, ca_file, plain_http };
+    (!config.artifacts.is_empty()).then_some(config)
+}
+
+fn switch(raw: &Located<RawSwitch>, document: &mut Document) -> Option<Switch> {
+    let RawSwitch { enable, disable } = &raw.value;
+    let selector = match enable.as_ref().xor(disable.as_ref()) {
+        Some(RawSelector { rule: Some(rule), tag: None }) => Selector::Name(rule.clone()),
+        Some(RawSelector { rule: None, tag: Some(tag) }) => Selector::Tag(tag.clone()),
+        Some(_) | None => {
+            document.error(raw, "expected either `enable` or `disable`, with either `rule` or `tag`");
+            return None;
+        }
+    };
+    Some(Switch { selector, enabled: enable.is_some() })
+}
+
+fn addition(RawAddition { rule, source, tags, text, fields, formatted_fields }: RawAddition) -> Addition {
+    let formatted = formatted_fields.into_iter().map(|(key, format)| AddedField::Formatted { key: key.into(), format });
+    Addition { rule, source, tags, text, fields: fields.into_iter().map(AddedField::Field).chain(formatted).collect() }
+}

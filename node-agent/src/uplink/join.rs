@@ -1,0 +1,38 @@
+//! Gets the first certificate of the agent from an aggregator.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+use tiercel_certs::{SigningRequest, split_token};
+use tiercel_http_client::{HttpOptions, read_text};
+use tiercel_rest::{AgentAdded, NewAgent, Secret};
+use tiercel_tls::{Credentials, Role, TlsFiles};
+
+/// Returns whether the files contain a certificate with this name that aggregators accept.
+pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
+    Credentials::load(tls.clone(), Role::Agent).is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
+}
+
+/// Writes the certificates, and returns the addresses of the aggregators. `server` is the `host:port` of the API.
+///
+/// # Errors
+/// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file cannot be used.
+pub async fn join(server: &str, token: &str, name: &str, tls: &TlsFiles) -> anyhow::Result<Vec<String>> {
+    let (secret, ca) = split_token(token);
+    if let Some(ca) = ca {
+        let written =
+            fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new(""))).and_then(|()| fs::write(&tls.ca, ca));
+        written.with_context(|| format!("failed to write {}", tls.ca.display()))?;
+    }
+    let request = SigningRequest::create()?;
+    let signing_request = request.request_pem.clone();
+    let agent = NewAgent { name: name.to_owned(), token: Secret(secret.to_owned()), signing_request };
+    let url = Some(format!("https://{server}/api/v1/agents"));
+    let client = HttpOptions { url, ca_file: Some(tls.ca.clone()), ..HttpOptions::default() }.client(&[])?;
+    let response = read_text(client.send(client.post().json(&agent)).await?).await?;
+    let AgentAdded { certificate, aggregators } =
+        serde_json::from_str(&response).with_context(|| format!("unexpected response of {server}"))?;
+    request.save(&certificate, tls)?;
+    Ok(aggregators)
+}

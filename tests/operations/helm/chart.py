@@ -1,0 +1,48 @@
+"""Renders the chart, and runs its init containers with the tiercelctl in the first argument."""
+
+import base64
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import yaml
+
+root = Path(__file__).parents[3]
+CHART = root / "deploy/helm/tiercel"
+
+
+def helm(values, *arguments, verb="template", chart=CHART):
+    command = ["helm", verb, "falco", chart, "--namespace", "falco", "--values", "-", *arguments]
+    return subprocess.run(command, input=values if isinstance(values, str) else yaml.safe_dump(values), capture_output=True, text=True)
+
+
+def convert(*arguments, text=None):
+    command = [sys.argv[1], "config", "import", "falco-values", *arguments]
+    result = subprocess.run(command, input=text, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def install(values, *arguments, variables={}, chart=CHART):
+    """Returns the objects by `KIND/NAME` and the configuration of each program, or the error of Helm under `error`."""
+    rendered = helm(values, *arguments, chart=chart)
+    if rendered.returncode:
+        return {"error": rendered.stderr}
+    objects = {f"{it['kind']}/{it['metadata']['name']}": it for it in yaml.load_all(rendered.stdout, yaml.CSafeLoader) if it}
+    for program in ["agent", "aggregator"]:
+        name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{program}")).split("/")[1]
+        text = objects[f"ConfigMap/{name}"]["data"][f"{program}.yaml"]
+        if secret := objects.get(f"Secret/{name}-falco"):
+            with tempfile.TemporaryDirectory() as directory:
+                Path(directory, "base").write_text(text)
+                Path(directory, "variables").mkdir()
+                for key, value in variables.items() if program == "aggregator" else []:
+                    Path(directory, "variables", key).write_text(value)
+                options = [f"--program={program}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
+                convert("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
+                text = Path(directory, f"{program}.yaml").read_text()
+                for file in Path(directory).glob("*-*"):
+                    text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")
+        objects[program] = yaml.load(text, yaml.CSafeLoader)
+    return objects

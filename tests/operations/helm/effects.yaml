@@ -1,0 +1,74 @@
+# Values, and texts that must be in an object, in the configuration of a program, or in the error, or `not` there.
+- {values: {aggregatr: {replicas: 1}}, error: ["unknown value aggregatr; did you mean aggregator?"]}
+- {values: {agent: {toleration: []}}, error: [toleration]}
+- {values: {aggregator: {replicas: 2}}, error: ["must be one of 1, 3, 5"]}
+- {values: {falco: {load_plugins: [json, cloudtrail]}}, error: [cloudtrail is not supported]}
+- {values: {driver: {kind: gvisor}}, error: [gVisor]}
+- {values: {responseActions: {enabled: true}}, error: [Talon]}
+- values: {falco: {httpOutput: {enabled: true}, grpc: {enabeld: true}}, tolerationz: [a], rbac: {create: false}}
+  aggregator: ["falco.httpOutput: unknown value; did you mean http_output?", "did you mean enabled?", "did you mean tolerations?", its own accounts]
+- {values: {falco: {grpc: null}, falcosidekick: null}, aggregator: ["notes: []"]}
+- values: {}
+  agent: ["builtin: true", not pull, "server: 'falco.falco.svc:2802'", "listen: '[::]:8765'"]
+  aggregator: [not 0.0.0.0, not api_http]
+  DaemonSet/falco-agent: [not initContainers, "values: [linux]", "values: [fargate]"]
+  Service/falco: ["prometheus.io/scrape: 'true'"]
+- values: {customRules: {a.yaml: "[]"}}
+  agent: ["artifacts: ['falco-rules:5']", "builtin: false", "files: [/etc/tiercel/rules.d]"]
+- {values: {rules: builtin, tty: true, customRules: {a.yaml: "[]"}}, agent: ["builtin: true", not pull]}
+- values:
+    customRules: {a.yaml: "[]"}
+    falco:
+      rules_files: [/etc/falco/falco_rules.yaml, /etc/falco/falco-incubating_rules.yaml, /etc/falco/rules.d, /own/b.yaml, /no/c.yaml]
+      rules: [{disable: {tag: network}}]
+      append_output: [{suggested_output: true}, {match: {source: syscall}, extra_output: on %evt.cpu, extra_fields: [proc.cwd, {a: "%b"}]}]
+    mounts: {volumeMounts: [{name: own, mountPath: /own}]}
+    falcoctl:
+      artifact: {follow: {enabled: false}}
+      config:
+        registry: {auth: {basic: [{registry: r, user: u, password: p}]}}
+        artifact: {install: {refs: ["falco-incubating-rules:6", "r/falco-rules:5", "k8smeta:0.4", "r/plugin/json:0"]}}
+  agent:
+    - "artifacts: ['r/falco-rules:5', 'falco-incubating-rules:6']"
+    - "credentials_file: FILE_WITH_722c752c70, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
+    - "files: [/etc/tiercel/rules.d, /own/b.yaml]"
+    - "switches: [{disable: {tag: network}}]"
+    - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
+  aggregator: ["falco.rules_files[/no/c.yaml]: no volume has this path"]
+- {values: {customRules: {a.yaml: "[]"}, falco: {rules_files: [/etc/falco/rules.d]}}, agent: ["artifacts: []", "builtin: false"]}
+- values:
+    driver: {enabled: false}
+    services: [{name: k8saudit-webhook, type: NodePort, ports: [{port: 9000, nodePort: 30007}]}]
+    falco: {load_plugins: [k8saudit, json], plugins: [{name: k8saudit, open_params: "http://:9000/audit"}]}
+  agent: ["webhook: {listen: '[::]:9000', path: /audit}", "source: none"]
+  Service/falco-k8saudit-webhook: ["nodePort: 30007", "app.kubernetes.io/component: agent"]
+  NetworkPolicy/falco-agent: ["port: 9000"]
+- values:
+    falcosidekick:
+      enabled: true
+      webui: {existingSecret: ui}
+      config: {existingSecret: chat, slack: {minimumpriority: critical}, loki: {hostport: "http://loki:3100"}, extraEnv: [{name: LOKI_TENANT, value: shop}]}
+  variables: {SLACK_WEBHOOKURL: "https://a", FALCOSIDEKICK_UI_USER: "ann:b"}
+  aggregator: ["url_file: FILE_WITH_68747470733a2f2f61", "matchers: [priority <= critical], receiver: slack", "http://loki:3100", shop, "admin_name: ann", "notes: []"]
+  StatefulSet/falco-aggregator: ["sources: [{secret: {name: chat}}, {secret: {name: ui}}]"]
+- {values: {falcosidekick: {webui: {redis: {storageClass: fast}}}}, StatefulSet/falco-aggregator: ["storageClassName: fast"]}
+- {values: {falcosidekick: {webui: {user: admin}}}, aggregator: ["expected NAME:PASSWORD"]}
+- {values: {resources: {requests: {memory: 1Gi}}}, DaemonSet/falco-agent: ["limits: {memory: 1Gi}, requests: {cpu: 100m, memory: 1Gi}"]}
+- {values: {resources: {limits: {cpu: null, memory: 2Gi}}}, DaemonSet/falco-agent: ["limits: {memory: 2Gi}"]}
+- {values: {tolerations: [{key: a}], agent: {tolerations: [{key: b}]}}, DaemonSet/falco-agent: ["tolerations: [{key: b}, {key: a}]"]}
+- {values: {falco: {priority: error}, agent: {config: {rules: {minimum_priority: notice}}}}, agent: ["minimum_priority: notice"]}
+- values: {falco: {http_output: {enabled: true, url: "http://falco-falcosidekick:2801/"}}}
+  agent: [not falcosidekick]
+  aggregator: ["falco.http_output.url: the agents send their alerts to the aggregators"]
+- {values: {falco: {http_output: {enabled: true, url: "https://a:b@logs/?c"}}}, agent: ["url: 'https://a:b@logs/?c'"]}
+- {values: {collectors: {containerd: {socket: /own.sock}}}, agent: ["cri: [/own.sock, /run/containerd/containerd.sock", /run/crio/crio.sock]}
+- {values: {falcosidekick: {enabled: true, config: {policyreport: {enabled: true}}}}, ClusterRole/falco-falco-aggregator: [wgpolicyk8s.io]}
+- {values: {aggregator: {config: {receivers: [{name: a, policy_report: {}}]}}}, ClusterRole/falco-falco-aggregator: [wgpolicyk8s.io]}
+- values: {falcosidekick: {enabled: false, config: {slack: {webhookurl: x}}, webui: {enabled: true}}}
+  aggregator: ["`falcosidekick.enabled` is false", not url_file, not api_http]
+- values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{secretName: b}]}}}}
+  Ingress/falco: ["{hosts: [a], secretName: b}", "name: falco-proxy"]
+  aggregator: [api_http]
+- {values: {falco: {program_output: {enabled: true, program: jq .}}}, aggregator: [without jq and curl]}
+- values: {monitoring: {prometheusRule: {enabled: true, runbookUrl: "https://wiki/a"}}}
+  PrometheusRule/falco: ["runbook_url: 'https://wiki/a#tiercel"]
