@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs missing dependencies: setup.sh build|test|benign|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
+# Installs missing dependencies: setup.sh build|cross|test|benign|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -36,6 +36,10 @@ need_packages() {
   need jq jq
   if ! first_command clang-{20,19,18,17,16,15,14} clang >/dev/null; then missing+=(CLANG); fi
   [ -e /usr/include/bpf/bpf_helpers.h ] || missing+=(libbpf-dev)
+  if [ "$purpose" = cross ]; then
+    need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
+    [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || missing+=(libc6-dev-arm64-cross)
+  fi
   if [ "$purpose" = packages ]; then
     need strip binutils
     need buildah buildah
@@ -216,6 +220,40 @@ need_conda_packages() { # need_conda_packages NAME PACKAGE...
     echo "${*:2}" >"$prefix/installed"
 }
 
+# Package lists that include arm64, for APT_CONFIG=.tools/apt/config. Those of the machine stay as they are.
+need_arm64_lists() {
+  mkdir -p "$tools"/apt/{lists,archives}/partial
+  printf '%s;\n' "Dir::State::Lists \"$tools/apt/lists\"" "Dir::Cache \"$tools/apt\"" 'Debug::NoLocking "true"' \
+    'APT::Sandbox::User "root"' 'APT::Architectures { "amd64"; "arm64"; }' >"$tools/apt/config"
+  APT_CONFIG=$tools/apt/config apt-get update -qq
+}
+
+# The standard library for arm64 must be from the same build as the compiler. If rustup does not have it, Debian's
+# compiler is unpacked to .tools/rust, where only dev/cross.sh uses it.
+need_rust_for_arm64() {
+  local target=aarch64-unknown-linux-gnu rust=$tools/rust libraries
+  [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -x "$rust/rustc" ] || return 0
+  say "installing: Rust for arm64"
+  ! rustup target add $target 2>/dev/null || return 0
+  need_arm64_lists
+  rm -rf "$rust"
+  mkdir -p "$rust"
+  (
+    cd "$rust"
+    export APT_CONFIG=$tools/apt/config
+    libraries=$(apt-cache depends --recurse --important rustc-web | grep -E '^lib(std-rust-web-[0-9.]+|llvm[0-9]+|z3-[0-9]+|edit2|xml2)$') ||
+      fail "neither rustup nor the package rustc-web has Rust for arm64"
+    # shellcheck disable=SC2086 # several names
+    apt-get download -qq rustc-web libstd-rust-web-dev{,:arm64} $libraries
+    for package in ./*.deb; do dpkg-deb -x "$package" . && rm "$package"; done
+  )
+  install -m 755 /dev/stdin "$rust/rustc" <<'END'
+#!/bin/sh
+usr=$(dirname "$0")/usr
+LD_LIBRARY_PATH=$usr/lib/x86_64-linux-gnu${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH} exec "$usr/bin/rustc" --sysroot "$usr" "$@"
+END
+}
+
 # Unpacks qemu to .tools/qemu, because its package conflicts with other versions of qemu-utils.
 need_qemu() {
   local qemu=$tools/qemu
@@ -263,6 +301,7 @@ install_packages
 install_rust
 case $purpose in
   build | packages) ;;
+  cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
   kernels) need_qemu ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
@@ -289,5 +328,5 @@ case $purpose in
     command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19 || need_cargo_tool deny cargo-deny
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, test, benign, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, benign, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

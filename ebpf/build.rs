@@ -58,16 +58,18 @@ fn supports_bpf(clang: &str) -> bool {
 
 fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::Result<()> {
     let arch = env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
-    let (define, multiarch) = match arch.as_str() {
-        "x86_64" => ("-D__TARGET_ARCH_x86", "/usr/include/x86_64-linux-gnu"),
-        "aarch64" => ("-D__TARGET_ARCH_arm64", "/usr/include/aarch64-linux-gnu"),
+    let define = match arch.as_str() {
+        "x86_64" => "-D__TARGET_ARCH_x86",
+        "aarch64" => "-D__TARGET_ARCH_arm64",
         other => {
             bail!("failed to compile the BPF programs: {other} is not supported, only x86_64 and aarch64")
         }
     };
+    // Of these headers only `asm/types.h` is used, which is the same on both architectures.
+    let multiarch = format!("/usr/include/{}-linux-gnu", env::consts::ARCH);
     let output = Command::new(clang)
         .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g", "-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter"])
-        .args(["-fno-strict-aliasing", variant, define, "-I", multiarch, "-c", source, "-o"])
+        .args(["-fno-strict-aliasing", variant, define, "-I", &multiarch, "-c", source, "-o"])
         .arg(object)
         .output()
         .with_context(|| format!("failed to run {clang}; {PACKAGES}"))?;
