@@ -39,10 +39,23 @@ docs: ## build the documentation as a book in target/book
 	@dev/setup.sh docs
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
-packages: ## create Debian packages, archives and container images in target/packages
+# `cargo auditable` writes the list of its crates into each program, where scanners find it.
+packages: ## create deb and rpm packages, archives, images and the chart in target/packages; the agent's image gets RULES/*.yaml
 	@dev/setup.sh packages
-	$(CARGO) build --release --locked $(PROGRAMS)
+	$(CARGO) auditable build --release --locked $(PROGRAMS)
 	@deploy/packages/build.sh
+
+.PHONY: release release-programs test-release check-workflows
+release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY and signed with COSIGN_KEY; uploads nothing
+	@: $${REGISTRY:?see docs/releases.md} $${COSIGN_KEY:?see docs/releases.md}
+	@$(MAKE) --no-print-directory release-programs
+	@deploy/packages/release.sh "$$REGISTRY"
+
+release-programs:
+	@dev/setup.sh cross
+	@dev/setup.sh release
+	dev/cross.sh amd64 $(CARGO) auditable build --release --locked $(PROGRAMS)
+	dev/cross.sh arm64 $(CARGO) auditable build --release --locked $(PROGRAMS)
 
 demo: ## start one aggregator and one agent, and show an alert
 	@dev/setup.sh build
@@ -77,6 +90,10 @@ test-packages: ## test the results of `make packages` in a container with system
 	@dev/setup.sh test-packages
 	@dev/packages/test.sh
 	@dev/packages/test-images.sh
+
+test-release: ## publish the results of `make release` to a registry on this machine, and verify them (as root)
+	@dev/setup.sh release
+	@dev/packages/test-release.sh
 
 test-kernels: ## run the tests of the agent and the attacks on Debian's kernel in qemu (as root)
 	@dev/setup.sh kernels
@@ -153,12 +170,17 @@ fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
 	@dev/fuzz.sh $(FUZZ_SECONDS)
 
 # The fast checks are first.
-check: check-format check-dependencies check-web ## check format, dependencies, the web UI and lints; changes nothing
+check: check-format check-workflows check-dependencies check-web ## check format, workflows, dependencies, the web UI and lints; changes nothing
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 check-format:
 	@dev/setup.sh check
 	$(CARGO) fmt --all --check
+
+check-workflows: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin
+check-workflows:
+	@dev/setup.sh check
+	@if command -v actionlint >/dev/null; then actionlint; else echo 'NOT CHECKED: the workflows, because actionlint is missing'; fi
 
 check-dependencies: export PATH := $(PATH):$(CURDIR)/.tools/deny/bin
 check-dependencies:

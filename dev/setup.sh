@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs missing dependencies: setup.sh build|cross|test|benign|docs|packages|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
+# Installs missing dependencies: setup.sh build|cross|test|benign|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -40,12 +40,20 @@ need_packages() {
     need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
     [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || missing+=(libc6-dev-arm64-cross)
   fi
-  if [ "$purpose" = packages ]; then
+  if [ "$purpose" = packages ] || [ "$purpose" = release ]; then
     need strip binutils
     need buildah buildah
-    need busybox busybox-static
+    need git git
+    need npm npm
     need patchelf patchelf
-    [ -e /usr/share/zoneinfo ] || missing+=(tzdata)
+    need rpmbuild rpm
+  fi
+  if [ "$purpose" = release ]; then
+    need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
+    need qemu-aarch64-static qemu-user-static
+    need skopeo skopeo
+    need docker-registry docker-registry
+    need ip iproute2
   fi
   if [ "$purpose" = cluster ]; then
     need containerd containerd
@@ -296,15 +304,59 @@ install_web_packages() {
     say "npm packages are not available; the tests of the web UI will be skipped"
 }
 
+# Unpacks what archives and images take from the distribution to .tools/system/ARCHITECTURE. The description of each
+# package is where scanners look for it in an image without dpkg.
+install_system_files() { # install_system_files ARCHITECTURE
+  local system=$tools/system/$1 package runtime
+  say "installing: C library, BusyBox, CA certificates and time zones for $1"
+  rm -rf "$system" "$system.new"
+  mkdir -p "$system.new/var/lib/dpkg/status.d"
+  # It contains the copyright file of libgcc-s1.
+  runtime=$(apt-cache depends "libgcc-s1:$1" | grep -o -m 1 'gcc-[0-9]*-base')
+  (
+    cd "$system.new"
+    apt-get download -qq -o APT::Sandbox::User=root {base-files,busybox-static,libc6,libgcc-s1,"$runtime"}:"$1" ca-certificates tzdata
+    for package in *.deb; do
+      dpkg-deb --extract "$package" .
+      dpkg-deb --field "$package" >"var/lib/dpkg/status.d/${package%%_*}"
+      rm "$package"
+    done
+  )
+  mv "$system.new" "$system"
+}
+
+# The npm packages that are part of the web UI, for their licences.
+install_bundled_web_packages() {
+  local web
+  web=$(realpath "$(dirname "$0")/../aggregator/web")
+  ! cmp -s "$web/package-lock.json" "$tools/web/installed" || return 0
+  say "installing: npm packages that the web UI contains"
+  install -D -m 644 -t "$tools/web" "$web"/package{,-lock}.json
+  (cd "$tools/web" && npm ci --silent --omit=dev --ignore-scripts --no-audit --no-fund && cp package-lock.json installed)
+}
+
 need_packages
 install_packages
 install_rust
 case $purpose in
-  build | packages) ;;
+  build) ;;
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
   kernels) need_qemu ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
+  packages)
+    need_cargo_tool auditable cargo-auditable
+    install_bundled_web_packages
+    update_package_lists
+    install_system_files "$(dpkg --print-architecture)"
+    ;;
+  release)
+    need_cargo_tool auditable cargo-auditable
+    need_conda_packages release cosign=3.0 syft=1 kubernetes-helm=4
+    install_bundled_web_packages
+    need_arm64_lists
+    for architecture in amd64 arm64; do APT_CONFIG=$tools/apt/config install_system_files $architecture; done
+    ;;
   test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
   cluster)
     need_cargo_tool nextest cargo-nextest
@@ -326,7 +378,9 @@ case $purpose in
   fuzz) need_cargo_tool fuzz cargo-fuzz ;;
   check)
     command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19 || need_cargo_tool deny cargo-deny
+    command -v actionlint >/dev/null || need_conda_packages actionlint actionlint=1 ||
+      say "actionlint is not available; the workflow will not be checked"
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, benign, docs, packages, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, benign, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

@@ -7,7 +7,7 @@ CMD ["run"]
 FROM scratch AS tiercel-aggregator
 COPY . /
 # A new volume takes over the owner of the directory.
-COPY --chown=65532:65532 var /var
+COPY --chown=65532:65532 var/lib/tiercel /var/lib/tiercel
 USER 65532:65532
 VOLUME /var/lib/tiercel/aggregator
 ENTRYPOINT ["/usr/bin/tiercel-aggregator"]

@@ -10,7 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
 COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M)
-MARKS = ["", "test", "test-packages", "test-images", "test-cluster"]
+MARKS = ["", "test", "test-packages", "test-images", "test-release", "test-cluster"]
 FILES = subprocess.check_output(["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True).splitlines()
 TOP_FOLDERS = {file.split("/")[0] for file in FILES if "/" in file}
 

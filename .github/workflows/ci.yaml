@@ -1,0 +1,82 @@
+# Tests each change. For a tag vVERSION, it then creates, tests and publishes a release: see docs/releases.md.
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      # New versions of clippy have new lints.
+      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      - run: make compat-data
+      # The tests load BPF programs and start containers.
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    # It holds the secrets COSIGN_PRIVATE_KEY and COSIGN_PASSWORD.
+    environment: release
+    permissions:
+      contents: write
+      packages: write
+    # The programs need the C library of this Debian or a newer one, and the images contain it.
+    container:
+      image: debian:12
+      # For buildah, and for the network namespace of the test.
+      options: --privileged
+    env:
+      # The kernel cannot put an overlay on the overlay of the container.
+      STORAGE_DRIVER: vfs
+      SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
+    steps:
+      - run: apt-get update && apt-get install --yes --no-install-recommends bzip2 ca-certificates curl gh git make
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Check the tag
+        run: |
+          source deploy/packages/common.sh
+          [ "$GITHUB_REF_NAME" = "v$version" ] || fail "the version in Cargo.toml is $version"
+          git config --global --add safe.directory "$PWD"
+          echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+      # The first half of `make release`, so that the build scripts of crates do not have the key in their environment.
+      - run: make release-programs
+      - name: Create the release
+        run: deploy/packages/release.sh "$REGISTRY"
+        env:
+          COSIGN_KEY: env://COSIGN_PRIVATE_KEY
+          COSIGN_PRIVATE_KEY: ${{ secrets.COSIGN_PRIVATE_KEY }}
+          COSIGN_PASSWORD: ${{ secrets.COSIGN_PASSWORD }}
+      - run: make test-release
+      - name: Publish
+        run: |
+          .tools/release/bin/cosign login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          deploy/packages/publish.sh "$REGISTRY" | sed 's/^/    /' >target/notes.md
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --notes-file target/notes.md target/dist/*
+        env:
+          COSIGN_KEY: env://COSIGN_PRIVATE_KEY
+          COSIGN_PRIVATE_KEY: ${{ secrets.COSIGN_PRIVATE_KEY }}
+          COSIGN_PASSWORD: ${{ secrets.COSIGN_PASSWORD }}
+          GH_TOKEN: ${{ github.token }}

@@ -1,0 +1,54 @@
+# An rpm with the files and the maintainer scripts of the Debian package: see build.sh.
+%bcond_with unit
+%global _build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
+%global _build_id_links none
+%global _binary_payload w9.zstdio
+# The files are final.
+%global __os_install_post %{nil}
+
+Name: %{tiercel_name}
+Version: %{tiercel_version}
+Release: 1
+Summary: %{tiercel_summary}
+License: Apache-2.0
+Recommends: ca-certificates, tzdata
+%if %{with unit}
+Requires: systemd
+Requires(post,preun,postun): systemd
+%endif
+
+%description
+%{summary}
+
+%install
+cp -a %{tiercel_root}/. %{buildroot}
+cd %{buildroot}
+find usr -type f ! -path 'usr/share/doc/*' ! -path 'usr/share/licenses/*' -printf '/%%p\n' >%{_builddir}/files
+
+%files -f %{_builddir}/files
+%dir /etc/tiercel
+%doc /usr/share/doc/%{name}
+%license /usr/share/licenses/%{name}
+
+# rpm passes the number of versions that will be installed, and the scripts expect the arguments of dpkg. During an
+# upgrade, rpm runs the scripts of the old version last, so the new version runs `prerm upgrade` itself.
+%if %{with unit}
+%pre
+[ "$1" -gt 1 ] || exit 0
+set -- upgrade
+%include %{_topdir}/prerm
+
+%post
+set -- configure
+%include %{_topdir}/postinst
+
+%preun
+[ "$1" -eq 0 ] || exit 0
+set -- remove
+%include %{_topdir}/prerm
+
+%postun
+[ "$1" -eq 0 ] || exit 0
+set -- remove
+%include %{_topdir}/postrm
+%endif

@@ -1,0 +1,212 @@
+#!/usr/bin/env bash
+# Tests the release in target/dist: publishes it to a registry of its own with a new key, verifies it as a user would, and
+# looks into the images and packages of both architectures. The script has no network but its own loopback interface.
+set -euo pipefail
+shopt -s inherit_errexit
+[ "${1:-}" = isolated ] || exec unshare --net "$0" isolated
+cd "$(dirname "$0")/../.."
+source dev/shell.sh
+source deploy/packages/common.sh
+
+readonly root=$PWD release=$PWD/target/dist
+readonly REGISTRY=127.0.0.1:5000/tiercel
+declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
+declare -rA packaged=([tiercel-agent]=tiercel-agent [tiercel-aggregator]=tiercel-aggregator [tiercelctl]='tiercel-certs tiercelctl')
+declare -rA in_image=([tiercel-agent]='tiercel-agent tiercelctl' [tiercel-aggregator]='tiercel-aggregator tiercel-certs tiercelctl')
+
+same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
+contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
+
+# refused MESSAGE COMMAND...: the command must fail, and for this reason
+refused() {
+  ! "${@:2}" >"$scratch/refused" 2>&1 || fail "succeeded: ${*:2}"
+  grep -qE "$1" "$scratch/refused" || fail "${*:2}: expected '$1', found: $(cat "$scratch/refused")"
+}
+
+helm() { command helm "$@" --plain-http; }
+verify() { cosign verify --key "${2:-cosign.pub}" --insecure-ignore-tlog "$1"; }
+verify_checksums() { cosign verify-blob --key cosign.pub --insecure-ignore-tlog --bundle SHA256SUMS.sigstore.json SHA256SUMS; }
+
+start_registry() {
+  ip link set lo up
+  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $scratch/registry}}, http: {addr: '${REGISTRY%/*}'}}" >registry.yaml
+  docker-registry serve registry.yaml >registry.log 2>&1 &
+  server=$!
+  trap 'kill $server; wait; rm -rf "$scratch"' EXIT
+  wait_until 30 curl --fail "http://${REGISTRY%/*}/v2/"
+}
+
+test_files() (
+  step 'checksums and their signature'
+  cp -rs "$release" files
+  cd files
+  run_documented "$root/docs/releases.md" test-release verify-blob
+  same 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
+    "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort | xargs)"
+  rm "tiercel-$version.tgz"
+  echo changed >"tiercel-$version.tgz"
+  refused 'did NOT match' "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" "$PWD"
+  sed -i "s/.* tiercel-$version.tgz/$(sha256sum "tiercel-$version.tgz")/" SHA256SUMS
+  refused 'invalid signature' verify_checksums
+)
+
+test_registry() {
+  step 'signatures in the registry'
+  local repository
+  "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" | tee published
+  run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
+  cosign generate-key-pair --output-key-prefix other 2>/dev/null
+  for repository in tiercel-agent tiercel-aggregator charts/tiercel; do
+    refused 'no matching|accepted signatures do not match' verify "$REGISTRY/$repository:$version" other.pub
+  done
+
+  step 'the chart names the signed images'
+  cmp tiercel@*.tgz "$release/tiercel-$version.tgz"
+  same 'entries of the chart that are links' '' "$(tar -tvf tiercel@*.tgz | grep '^[lh]' || true)"
+  same 'images of the chart' "$(grep -v /charts/ published)" \
+    "$(helm template "oci://$REGISTRY/charts/tiercel" --version "$version" --set images.registry=$REGISTRY |
+      sed -n 's/^[ -]*image: //p' | tr -d '"' | sort -u)"
+}
+
+# check_programs DIRECTORY NAME ARCHITECTURE PROGRAM...: for an image or an archive, which have their own libraries
+check_programs() {
+  local directory=$1 licenses=$1/usr/share/licenses/$2 architecture=$3 program
+  same "programs in $directory" "${*:4}" "$(find "$directory/usr/bin" -type f -printf '%f\n' | LC_ALL=C sort | xargs)"
+  same "machine of the programs and libraries in $directory" "${elf_machines[$architecture]}" \
+    "$(find "$directory" -type f -executable -exec readelf --file-header {} + | sed -n 's/^ *Machine: *//p' | sort -u)"
+  cp "$(command -v "qemu-${machines[$architecture]}-static")" "$directory/qemu"
+  for program in "${@:4}"; do chroot "$directory" /qemu "/usr/bin/$program" --version; done
+
+  cmp "$root/LICENSE" "$licenses/LICENSE"
+  contains "$licenses/crates.txt" '===== ring '
+  contains "$licenses/crates.txt" 'Tokio Contributors'
+  contains "$licenses/libc6/copyright" 'GNU C Library'
+  contains "$licenses/libgcc-s1/copyright" 'GCC RUNTIME LIBRARY EXCEPTION'
+  contains "$licenses/common-licenses/LGPL-2.1" 'GNU LESSER GENERAL PUBLIC LICENSE'
+  case $2 in
+    tiercel-agent) diff -r "$root/ebpf/LICENSES" "$licenses/ebpf" ;;
+    tiercel-aggregator)
+      contains "$licenses/web.txt" 'Jason Miller' # The author of Preact.
+      contains "$licenses/web.txt" 'SIL OPEN FONT LICENSE'
+      ;;
+  esac
+}
+
+# check_sbom FILE PROGRAM...
+check_sbom() {
+  local program package
+  jq -r '.packages[] | "\(.externalRefs[]? | select(.referenceType == "purl") | .referenceLocator | sub("@.*"; "")) \(.sourceInfo // "" | sub(".* "; ""))"' \
+    "$1" >"${1##*/}.txt"
+  for program in "${@:2}"; do
+    for package in tiercel-cli clap; do contains "${1##*/}.txt" "pkg:cargo/$package /usr/bin/$program"; done
+  done
+  for package in libc6 busybox-static; do contains "${1##*/}.txt" "pkg:deb/debian/$package "; done
+}
+
+# shellcheck disable=SC2086 # several programs
+test_image() { # test_image NAME ARCHITECTURE
+  step "image $1 for $2"
+  local image=$REGISTRY/$1:$version directory=$1-$2-image
+  same platforms 'linux/amd64 linux/arm64' \
+    "$(skopeo inspect --tls-verify=false --raw "docker://$image" | jq -r '[.manifests[].platform | "\(.os)/\(.architecture)"] | join(" ")')"
+  skopeo --override-arch "$2" copy --quiet --src-tls-verify=false "docker://$image" "dir:$directory.layers"
+  same labels "$2 $1 $version Apache-2.0 true" "$(skopeo inspect "dir:$directory.layers" | jq -r '[.Architecture, (.Labels
+    | with_entries(.key |= ltrimstr("org.opencontainers.image.")) | .title, .version, .licenses, (.revision | test("^[0-9a-f]{40}")))] | join(" ")')"
+  mkdir "$directory"
+  jq -r '.layers[].digest[7:]' "$directory.layers/manifest.json" | xargs -I{} tar -C "$directory" -xf "$directory.layers/{}"
+  check_programs "$directory" "$1" "$2" ${in_image[$1]}
+  chroot "$directory" /qemu /bin/sh -c 'exit 0'
+  contains "$directory/usr/share/licenses/$1/busybox-static/copyright" 'Erik Andersen'
+  contains "$directory/usr/share/licenses/$1/common-licenses/GPL-2" 'GNU GENERAL PUBLIC LICENSE'
+  if [ "$1" = tiercel-agent ] && [ -n "${RULES:-}" ]; then
+    same rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" "$(cd "$directory/usr/share/tiercel/rules" && sha256sum -- *)"
+  else
+    [ ! -e "$directory/usr/share/tiercel/rules" ] || fail "$1 contains rules; if that is intended, set RULES"
+  fi
+
+  SYFT_REGISTRY_INSECURE_USE_HTTP=true syft scan --quiet --platform "linux/$2" "registry:$image" --output spdx-json=scanned.json
+  check_sbom scanned.json ${in_image[$1]}
+  check_sbom "$release/$1-$version-$2.spdx.json" ${in_image[$1]}
+  rm -r "$directory" "$directory.layers"
+}
+
+# shellcheck disable=SC2086 # several programs
+test_package() { # test_package NAME ARCHITECTURE
+  step "deb, rpm and archive $1 for $2"
+  local deb=$release/$1_${version}_$2.deb rpm=$release/$1-$version-1.${machines[$2]}.rpm
+  same architectures "$2 ${machines[$2]}" "$(dpkg-deb --field "$deb" Architecture) $(rpm --query --queryformat '%{ARCH}' --package "$rpm")"
+  mkdir rpm archive
+  dpkg-deb --extract "$deb" deb
+  rpm2archive - <"$rpm" | tar -C rpm -xz
+  diff -r deb rpm
+  same "machine of $deb" "${elf_machines[$2]}" "$(readelf --file-header deb/usr/bin/* | sed -n 's/^ *Machine: *//p' | sort -u)"
+  tar -C archive -xzf "$release/$1-$version-linux-$2.tar.gz"
+  same 'files that only the packages have' '' "$(diff -rq deb archive | grep '^Only in deb' || true)"
+  check_programs archive "$1" "$2" ${packaged[$1]}
+  rm -r deb rpm archive
+}
+
+# Installs, upgrades and removes a package in a directory in which the commands of systemd only record their arguments.
+test_scripts() { # test_scripts deb|rpm NAME
+  step "scripts of the $1 $2"
+  local host=$scratch/host architecture command install remove users=
+  architecture=$(dpkg --print-architecture)
+  mkdir -p "$host"/{bin,run/systemd/system,var/lib/dpkg}
+  cp "$(find "$root/.tools/system/$architecture" -type f -path '*/bin/busybox')" "$host/bin/sh"
+  for command in systemctl systemd-sysusers; do
+    printf '#!/bin/sh\necho "%s $*" >>/calls\n' $command | install /dev/stdin "$host/bin/$command"
+  done
+  if [ "$1" = deb ]; then
+    install=(dpkg --root "$host" --log /dev/null --force-depends --install "$release/$2_${version}_$architecture.deb")
+    remove=(dpkg --root "$host" --log /dev/null --remove "$2")
+  else
+    install=(rpm --root "$host" --nodeps --upgrade --replacepkgs "$release/$2-$version-1.${machines[$architecture]}.rpm")
+    remove=(rpm --root "$host" --erase "$2")
+  fi
+  calls() { "$@" >log 2>&1 || { cat log >&2; echo failed; }; uniq "$host/calls" | paste -sd ';'; rm "$host/calls"; }
+  [ "$2" != tiercel-aggregator ] || users="systemd-sysusers $2.conf;"
+
+  same installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" "$(calls "${install[@]}")"
+  [[ "$(calls "${install[@]}")" = *"try-restart $2.service" ]] || fail 'the upgrade did not end with a restart'
+  # To the scripts, a missing executable looks like one that the agent protects.
+  rm "$host/usr/bin/$2"
+  [[ "$(calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
+    fail 'the upgrade did not stop and start a program whose executable cannot be written'
+  same removal "systemctl disable --now $2.service;systemctl daemon-reload" "$(calls "${remove[@]}")"
+  same 'files that are left' '' "$(find "$host" -path "$host/usr/*tiercel*")"
+  rm -r "$host"
+}
+
+test_tampering() {
+  step 'replaced images and charts are refused'
+  local name
+  for name in tiercel-agent tiercel-aggregator; do
+    skopeo inspect --tls-verify=false --raw "docker://$REGISTRY/$name:$version" | jq '.manifests |= reverse' |
+      curl --fail --silent --show-error --request PUT --header 'Content-Type: application/vnd.oci.image.index.v1+json' --data-binary @- \
+        "http://${REGISTRY/\//\/v2\/}/$name/manifests/$version"
+    refused 'no signatures found' verify "$REGISTRY/$name:$version"
+  done
+  mkdir changed
+  (cd "$root" && pack_chart "$scratch/changed" 'registry: attacker.example.org')
+  helm push changed/*.tgz "oci://$REGISTRY/charts" >/dev/null 2>&1
+  refused 'no signatures found' verify "$REGISTRY/charts/tiercel:$version"
+}
+
+[ -e "$release/SHA256SUMS.sigstore.json" ] || fail "no release; run 'make release'"
+scratch=$(mktemp -d)
+cd "$scratch"
+# Without logins, and without anything that cosign has cached.
+export HOME=$scratch COSIGN_KEY=$scratch/cosign.key COSIGN_PASSWORD=
+start_registry
+cosign generate-key-pair 2>/dev/null
+test_files
+test_registry
+for architecture in amd64 arm64; do
+  for name in tiercel-agent tiercel-aggregator; do test_image $name $architecture; done
+  for name in tiercel-agent tiercel-aggregator tiercelctl; do test_package $name $architecture; done
+done
+for format in deb rpm; do
+  for name in tiercel-agent tiercel-aggregator; do test_scripts $format $name; done
+done
+test_tampering
+step passed
