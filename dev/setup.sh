@@ -60,6 +60,9 @@ need_packages() {
     need podman podman
     need ip iproute2
     need iptables iptables
+    need docker-registry docker-registry
+    need chromium chromium
+    need npm npm
     need openssl openssl
     [ -e /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
   fi
@@ -360,7 +363,8 @@ case $purpose in
   test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
   cluster)
     need_cargo_tool nextest cargo-nextest
-    need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns
+    need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns traefik=3 prometheus # Debian's has no discovery for Kubernetes
+    install_web_packages
     ;;
   bench)
     install_python_tools

@@ -10,6 +10,9 @@
 rules:
   # files: [/etc/tiercel/rules.d]   # files or directories, instead of the built-in rules
   builtin: false                    # load the built-in rules too, before the files
+  # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry instead, see docs/fleet-rules.md
+  switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Read *"}}]
+  append_output: []                 # such as [{source: syscall, text: "cwd=%proc.cwd", fields: [proc.exepath]}]
   matching: first                   # first: one alert per event, as in Falco; all: one per matching rule
   minimum_priority: debug
   watch: true                       # reload when a file changes; SIGHUP reloads too
@@ -33,7 +36,8 @@ containers:
     docker: [/var/run/docker.sock]
     podman: [/run/podman/podman.sock]
     podman_rootless: true           # /run/user/*/podman/podman.sock too
-    cri: [/run/containerd/containerd.sock, /run/crio/crio.sock, /run/k3s/containerd/containerd.sock, /run/host-containerd/containerd.sock]
+    cri: [/run/containerd/containerd.sock, /run/crio/crio.sock, /run/k3s/containerd/containerd.sock, /run/host-containerd/containerd.sock,
+      /run/k0s/containerd.sock, /var/snap/microk8s/common/run/containerd.sock]
   # Pods of this node from the API server: current labels, and containers whose runtime cannot be queried.
   kubernetes_api:
     enabled: false                  # deploy/kubernetes/pods-reader.yaml grants access
@@ -49,6 +53,7 @@ uplink:
     ca_file: /etc/tiercel/certs/ca.pem
     cert_file: /etc/tiercel/certs/agent-web-1.pem
     key_file: /etc/tiercel/certs/agent-web-1.key
+  # join: {server: "aggregator-1.example.org:2802", token_file: /etc/tiercel/token}    # gets these files if they are missing
   spool:
     directory: /var/lib/tiercel/spool
     max_size: 512MiB                # a quarter for critical alerts, half for errors and warnings, a quarter for the

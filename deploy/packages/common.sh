@@ -12,17 +12,19 @@ fail() { printf '%s: %s\n' "${0##*/}" "$*" >&2; exit 1; }
 # Prints the digest of the index in an OCI archive.
 index_digest() { tar -xOf "$1" index.json | jq -er '.manifests[0].digest'; }
 
-# Packs the chart, with other values for keys below `images`. Symbolic links become files.
+# Packs the chart, with other values for keys below `images`, and with the digests of both images in DIGESTS, if it is set.
 pack_chart() { # pack_chart DIRECTORY 'KEY: VALUE'...
-  local copy=$1/chart setting file
+  local copy=$1/chart setting digests
   mkdir "$copy"
-  cp -rL deploy/helm/tiercel "$copy"
-  for file in $(cd deploy/helm && find -L tiercel -samefile tiercel/values.yaml); do
-    for setting in "${@:2}"; do
-      sed -i "/^images:/,/^[a-z]/ s|^  ${setting%%:*}:.*|  $setting|" "$copy/$file"
-      grep -qxF "  $setting" "$copy/$file" || fail "$file has no line for images.${setting%%:*}"
-    done
+  cp -r deploy/helm/tiercel "$copy"
+  for setting in "${@:2}"; do
+    sed -i "/^images:/,/^[a-z]/ s|^  ${setting%%:*}:.*|  $setting|" "$copy"/tiercel/{values,defaults}.yaml
+    grep -qxF "  $setting" "$copy/tiercel/values.yaml" || fail "values.yaml has no line for images.${setting%%:*}"
   done
+  # They are no values, because `helm upgrade --reuse-values` would keep those of the previous release.
+  read -ra digests <<<"${DIGESTS:-}"
+  [ -z "${DIGESTS:-}" ] ||
+    printf 'annotations: {tiercel/agent-digest: "%s", tiercel/aggregator-digest: "%s"}\n' "${digests[@]}" >>"$copy/tiercel/Chart.yaml"
   tar -C "$copy" --owner=0 --group=0 -czf "$1/tiercel-$version.tgz" tiercel
   rm -r "$copy"
 }

@@ -42,7 +42,7 @@ rm -r "$work"
 
 agent=$(index_digest "$out/tiercel-agent-$version-oci.tar")
 aggregator=$(index_digest "$out/tiercel-aggregator-$version-oci.tar")
-pack_chart "$out" "registry: $registry" "digests: {agent: \"$agent\", aggregator: \"$aggregator\"}" 'architectures: [amd64, arm64]'
+DIGESTS="$agent $aggregator" pack_chart "$out" "registry: $registry" 'architectures: [amd64, arm64]'
 
 (cd "$out" && sha256sum tiercel* >SHA256SUMS)
 cosign sign-blob --yes --key "$key" "${without_sigstore[@]}" --bundle "$out/SHA256SUMS.sigstore.json" "$out/SHA256SUMS" >/dev/null

@@ -132,6 +132,10 @@ readonly isolate='
     cp /proc/sys/$setting /var/lib/ && mount --bind /var/lib/${setting##*/} /proc/sys/$setting
   done
   mount --make-rshared /
+  # Agents capture only descendants of containerd, so one of them stands for a user of the host.
+  mkfifo '$here'/read-shadow
+  while read -r <'$here'/read-shadow; do cat /etc/shadow >/dev/null; done &
+  echo $! >'$here'/user.pid
   exec "$@"'
 
 start_node() {
@@ -160,7 +164,7 @@ make_storage() {
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer,
   metadata: {name: directory, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}
 EOF
-  for number in {1..8}; do
+  for number in {1..24}; do
     mkdir -p "$here/volumes/$number"
     kubectl create -f - >/dev/null <<EOF
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: directory-$number}, spec: {storageClassName: directory, capacity: {storage: 10Gi},

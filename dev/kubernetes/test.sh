@@ -2,15 +2,17 @@
 # Tests the chart with the commands of the documentation. Arguments are passed to `helm install`.
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards. Without, it starts a cluster on
-# this machine with the images of `make packages`, and adds the tests that need access to the node.
+# this machine with the images of `make packages`, and adds the tests that need access to the node, and those in falco.sh. There,
+# TESTS can select from `chart members falco`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
+source "$root/dev/kubernetes/falco.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
-readonly namespace=tiercel-test
+namespace=tiercel-test
 
-helm() { if [ "$1" = install ]; then command helm "$@" "${install_arguments[@]}"; else command helm "$@"; fi; }
+helm() { if [ "$1" = install ] || [ "$1 $2" = "upgrade falco" ]; then command helm "$@" "${install_arguments[@]}"; else command helm "$@"; fi; }
 
 # follow CHAPTER [TEXT]: runs the commands of a chapter, in the namespace of the test
 follow() {
@@ -73,19 +75,59 @@ test_changes() {
   follow upgrading
 }
 
-has_exited_with() { kubectl -n "$namespace" get pod "$1" -o 'jsonpath={..lastState.terminated.exitCode}' | grep -x "$2"; }
+has_voters() { ctl cluster status --output json | jq -e --argjson count "$1" '[.members[].voter] == [range($count) | true]'; }
+has_logged() { kubectl -n "$namespace" logs "$1" | grep "$2"; }
 
 test_lost_volume() {
   step 'replace the member that has bootstrapped the cluster, and restart it without its token'
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
   kubectl -n "$namespace" delete pod tiercel-aggregator-1
-  expect has_exited_with tiercel-aggregator-1 3
-  follow kubernetes 'healthy remove'
+  expect has_logged tiercel-aggregator-1 'already has this name'
+  kubectl -n "$namespace" exec tiercel-aggregator-2 -- tiercelctl cluster remove tiercel-aggregator-1
+  expect has_voters 3
   kubectl -n "$namespace" delete pod tiercel-aggregator-1
   expect ctl cluster wait
   expect ctl cluster transfer-leadership tiercel-aggregator-1
   alert third
   ctl cluster status
+}
+
+test_members() {
+  step 'go from one aggregator to three and five'
+  namespace=tiercel-members
+  helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace --set aggregator.replicas=1 --wait
+  ctl user add before-backup
+  for replicas in 3 5; do
+    follow kubernetes 'replicas:-5'
+    expect has_voters $replicas
+  done
+  ! helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values --set aggregator.replicas=3 || exit 1
+  step 'go back to three'
+  replicas=3 follow kubernetes 'replicas:-3'
+  expect has_voters 3
+
+  step 'restore a backup'
+  follow kubernetes 'cluster backup'
+  ctl user add after-backup
+  follow kubernetes 'continue_with()'
+  follow kubernetes 'restore backup'
+  expect has_voters 3
+  lists user before-backup
+  ! lists user after-backup || exit 1
+
+  step 'recover from the loss of two volumes'
+  ctl user add before-loss
+  kubectl -n "$namespace" delete pvc data-tiercel-aggregator-{1,3} --wait=false
+  kubectl -n "$namespace" delete pod tiercel-aggregator-{1,3}
+  follow kubernetes 'force-new-cluster'
+  expect has_voters 3
+  lists user before-loss
+
+  step 'go back to one'
+  replicas=1 removed='3 2' follow kubernetes 'replicas:-3'
+  expect has_voters 1
+  alert last
+  uninstall
 }
 
 test_privileges() {
@@ -104,38 +146,17 @@ test_privileges() {
     --no-fail-fast --retries 0 -p tiercel-agent --test daemon -E 'not test(users_of_the_name_service)'
 }
 
-# request SERVICE PORT PATH [OPTION...]: from the node to the first pod of a service of the release falco
-request() {
-  local address
-  address=$(kubectl -n falco get endpointslices --selector "kubernetes.io/service-name=$1" -o 'jsonpath={..endpoints[0].addresses[0]}')
-  nsenter --net --target "$CONTAINERD_PID" curl --silent --insecure --noproxy '*' "https://$address:$2$3" "${@:4}"
-}
-
-# log_in JSON_FIELDS EXPECTED_TEXT
-log_in() { request falco 2802 /api/v1/session --json "{\"name\": \"admin\", \"password\": \"admin\"$1}" | grep "$2"; }
-
-test_values_of_falco() {
-  step 'install with the values of a guide for Falco'
-  local name method=/falco.version.service/version
-  local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
-  openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
-  for name in server client; do
-    openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
-  done 2>/dev/null
-  follow kubernetes 'helm install falco'
-  kubectl -n falco rollout status daemonset/falco-agent --timeout 5m
-  expect log_in '' password_change_required
-  log_in ", \"new_password\": \"$(openssl rand -hex 12)\"" '"role":"admin"'
-  log_in '' login_failed
-  head -c 5 /dev/zero >empty-message
-  request falco-grpc 5060 $method "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
-  curl --silent --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
-    "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
-}
-
 uninstall() {
   helm -n "$namespace" uninstall tiercel || true
   kubectl delete namespace "$namespace" --wait=false
+}
+
+show_pods() {
+  local namespace pod
+  kubectl get pods --all-namespaces || return 0
+  kubectl get pods --all-namespaces --no-headers | while read -r namespace pod _; do
+    kubectl -n "$namespace" logs "$pod" --all-containers --prefix --tail 10 || true
+  done
 }
 
 in_existing_cluster() {
@@ -150,12 +171,16 @@ in_existing_cluster() {
 in_new_cluster() {
   local environment
   [ -e "$root/target/packages/SHA256SUMS" ] || { echo "no images; run 'make packages'" >&2; exit 1; }
-  trap '"$root/dev/kubernetes/cluster.sh" stop; rm -rf "$scratch"' EXIT
+  trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$scratch"' EXIT
   environment=$("$root/dev/kubernetes/cluster.sh" start)
   source "$environment"
   # Agents capture only the pods, not the rest of this machine.
   install_arguments+=(--set "agent.config.capture.scope.process_tree=$CONTAINERD_PID")
   (cd "$root/target/packages" && follow air-gapped)
+  for test in ${TESTS:-chart members falco}; do "test_$test"; done
+}
+
+test_chart() {
   kubectl create namespace "$namespace"
   test_installation
   test_owners
@@ -163,7 +188,6 @@ in_new_cluster() {
   test_changes
   test_privileges
   uninstall
-  test_values_of_falco
 }
 
 scratch=$(mktemp -d)

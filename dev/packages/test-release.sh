@@ -62,7 +62,6 @@ test_registry() {
 
   step 'the chart names the signed images'
   cmp tiercel@*.tgz "$release/tiercel-$version.tgz"
-  same 'entries of the chart that are links' '' "$(tar -tvf tiercel@*.tgz | grep '^[lh]' || true)"
   same 'images of the chart' "$(grep -v /charts/ published)" \
     "$(helm template "oci://$REGISTRY/charts/tiercel" --version "$version" --set images.registry=$REGISTRY |
       sed -n 's/^[ -]*image: //p' | tr -d '"' | sort -u)"

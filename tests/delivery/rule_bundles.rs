@@ -341,11 +341,12 @@ fn agent_detects_and_spools_before_it_has_joined() {
     let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("join").unwrap();
     let fleet = Fleet::start("join", 1);
+    let pki = Pki::create(&fleet.scratch.join("other")).unwrap();
     let path = |name: &str| fleet.scratch.join(name);
     fleet.run("od -An -N16 -tx8 /dev/urandom | tr -d ' \n' > known-token");
-    let settings = json!({"agent_ca": {"cert_file": path("pki/agent-ca.pem"), "key_file": path("pki/agent-ca.key"), "token_file": path("known-token")}});
+    let settings = json!({"agent_ca": {"cert_file": path("other/agent-ca.pem"), "key_file": path("other/agent-ca.key"), "token_file": path("known-token")}});
     let setup = ClusterSetup { members: 1, webhook: fleet.receiver.url(), rate_per_minute: 60 };
-    let mut cluster = Cluster::start_on(&[Host::loopback()], &path("late"), &fleet.pki, &setup, &settings).unwrap();
+    let mut cluster = Cluster::start_on(&[Host::loopback()], &path("late"), &pki, &setup, &settings).unwrap();
     cluster.node_mut(0).terminate().unwrap();
 
     // As in a pod whose Secret does not exist yet.
@@ -356,7 +357,7 @@ fn agent_detects_and_spools_before_it_has_joined() {
     let agent = Agent::start_with(&path("agent"), &setup, |config| config["uplink"]["join"] = join).unwrap();
     detect(&agent, "Local", &scope);
     wait_for_state(&agent, "the agent has not joined yet");
-    fleet.run("cp $TIERCEL_CA ca.pem; cp known-token token");
+    fleet.run("cp other/ca.pem ca.pem; cp known-token token");
     wait_for_state(&agent, "failed to join: failed to send request");
 
     cluster.node_mut(0).restart().unwrap();

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
 
 use super::converter::{Converter, Section, rules, set, text};
@@ -31,7 +32,9 @@ pub(super) fn convert(
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
     let table = parse(include_str!("falco_values.yaml"))?;
-    let mut source = parse(text)?;
+    // Unlike `parse`, it keeps "true" a text, as Helm does. Its message would quote the file, which has secrets.
+    let source = serde_saphyr::from_str::<Value>(text).map_err(|error| anyhow!("{}", error.without_snippet()))?;
+    let mut source = Some(source).filter(Value::is_object).context("expected YAML with keys and values")?;
     if source["falcosidekick"]["enabled"] == false {
         let mut rest = source["falcosidekick"].take();
         rest["enabled"].take();

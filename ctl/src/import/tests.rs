@@ -39,30 +39,39 @@ falcosidekick: {enabled: true, replicaCount: 1, webui: {user: 'admin:admin'}, co
 falcoctl: {artifact: {install: {enabled: false}}}
 ",
         expect![[r#"
-            customRules:
-              own.yaml: "- list: tokens2345678901234567890"
-            networkPolicy:
-              enabled: false
             agent:
               resources:
                 limits:
                   memory: 2Gi
               config:
+                outputs:
+                  grpc:
+                    enabled: true
+                    listen: "[::]:5060"
+                  stdout:
+                    format: json
+                    enabled: false
+                rules:
+                  minimum_priority: notice
+                  files:
+                    - /etc/tiercel/rules.d
+                  pull:
+                    artifacts: []
+                    files: []
                 containers:
                   sockets:
                     cri:
                       - /run/k3s.sock
-                rules:
-                  minimum_priority: notice
-                outputs:
-                  stdout:
-                    format: json
-                    enabled: false
-                  grpc:
-                    enabled: true
-                    listen: 0.0.0.0:5060
+                      - /run/containerd/containerd.sock
+                      - /run/k3s/containerd/containerd.sock
+                      - /run/crio/crio.sock
+                      - /run/host-containerd/containerd.sock
+            rules: falco
             aggregator:
               config:
+                api:
+                  admin_name: admin
+                  admin_password_file: /secrets/falcosidekick-webui-user
                 route:
                   receiver: slack
                 receivers:
@@ -70,15 +79,16 @@ falcoctl: {artifact: {install: {enabled: false}}}
                     slack:
                       url_file: /secrets/slack-webhookurl
               secretName: tiercel-receivers
+            customRules:
+              own.yaml: "- list: tokens2345678901234567890"
+            networkPolicy:
+              enabled: false
             ---
             Create these files, readable only by the aggregator:
+              /secrets/falcosidekick-webui-user: value of falcosidekick.webui.user
               /secrets/slack-webhookurl: value of slack.webhookurl
             Not imported:
-              falco.rules_files: the built-in rules are loaded first, then `customRules`
-              falcoctl: the rules are part of the agent; add others to `customRules`, or use `tiercelctl rules push falco-rules:5`
-              falcosidekick.webui.user: it contains a password; pass it to `helm install` with `--set`
-              driver.loader: the agent has its own BPF programs
-              falco.jsonOutput: unknown value
+              falco.jsonOutput: unknown value; did you mean json_output?
         "#]],
     );
 }
@@ -91,8 +101,7 @@ fn values_of_falco_without_effect_are_listed() {
 rbac: {create: false}
 falco: {grpc: {enabeld: true}}
 falcosidekick:
-  enabled: false
-  config: {slack: {webhookurl: https://hooks.slack.com/services/SECRET}}
+  enabled: true
   webui: {ingress: {hosts: [{host: a.example.org}, {host: b.example.org}], tls: [{secretName: tls}]}}
 ",
         expect![[r#"

@@ -1,6 +1,7 @@
 # Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/kubernetes.md.
 
-# The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart.
+# The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart, and
+# in a release also the digest.
 # `localhost` is for images of `make packages` that were imported on each node.
 images:
   registry: localhost

@@ -65,7 +65,8 @@ cases = read("values.yaml")
 for name, values in cases.items():
     validate(name, values, VERSIONS)
     validate(name, values, OLD_VERSIONS)
-    if pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))) and values:
+    is_of_falco = values and "agent" not in values
+    if is_of_falco and pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))):
         failures.append(f"{name}: the chart and tiercelctl differ:\n{pods(direct)}\n{pods(converted)}")
 validate("with other APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
 subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)

@@ -30,8 +30,10 @@ pub(super) enum Change {
     Added(Box<Pod>),
     Modified(Box<Pod>),
     Deleted(Box<Pod>),
-    /// No change; the watch can continue from this version.
-    Bookmark(Box<Pod>),
+    /// No change; the watch can continue from this version. It is no valid pod: its list of containers is null.
+    Bookmark {
+        metadata: Box<Metadata>,
+    },
     Error(Status),
 }
 

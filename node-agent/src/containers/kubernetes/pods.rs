@@ -72,7 +72,7 @@ impl Pods {
                 self.by_uid.remove(&pod.metadata.uid);
                 Ok(pod.metadata.resource_version)
             }
-            Change::Bookmark(pod) => Ok(pod.metadata.resource_version),
+            Change::Bookmark { metadata } => Ok(metadata.resource_version),
             Change::Error(status) => anyhow::bail!("the API server ended the watch: {}", status.message),
         }
     }

@@ -128,3 +128,10 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
     assert_eq!(details.pod_labels, Some(vec![("tier".into(), "back".into())]), "the current labels are used");
     assert_eq!(pods.describe(&ID.replace('3', "4")), None);
 }
+
+#[test]
+fn bookmark_of_a_real_api_server_is_read() {
+    let text = r#"{"type":"BOOKMARK","object":{"kind":"Pod","metadata":{"resourceVersion":"7"},"spec":{"containers":null},"status":{}}}"#;
+    let change = serde_json::from_str(text).unwrap();
+    assert!(matches!(change, super::documents::Change::Bookmark { metadata } if metadata.resource_version == "7"));
+}

@@ -1,0 +1,139 @@
+# The part of test.sh in which a user of Falco moves: with real Falco rules in a registry, Prometheus, Traefik and a browser.
+
+readonly node=10.213.0.2 falco_rules=${TIERCEL_COMPAT_DIR:-$root/.compat-data}/rules charts=$root/.compat-data/charts
+
+on_node() { nsenter --net --target "$CONTAINERD_PID" "$@"; }
+fetch() { on_node curl --silent --fail --insecure --noproxy '*' "$@"; }
+serve() { nsenter --net --target "$CONTAINERD_PID" "$@" >"$1.log" 2>&1 & }
+read_shadow() { echo >"$(dirname "$KUBECONFIG")/read-shadow"; }
+agent_has_logged() { kubectl -n falco logs daemonset/falco-agent -c agent | grep -- "$1"; }
+
+# Stands for ghcr.io.
+start_registry() {
+  local repository=http://$node:5000/v2/falcosecurity/rules/falco-rules file digest blobs=()
+  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: '$node:5000'}}" >registry.yaml
+  serve docker-registry serve registry.yaml
+  expect fetch "http://$node:5000/v2/"
+  tar -C "$falco_rules" -czf layer.v1+tar.gz falco_rules.yaml
+  echo '{}' >config.v1+json
+  for file in config.v1+json layer.v1+tar.gz; do
+    digest=sha256:$(sha256sum $file | cut -c -64)
+    fetch -T $file "$(fetch -i -X POST "$repository/blobs/uploads/" | tr -d '\r' | sed -n 's/^Location: //p')&digest=$digest"
+    blobs+=("{\"mediaType\": \"application/vnd.cncf.falco.rulesfile.$file\", \"digest\": \"$digest\", \"size\": $(wc -c <$file)}")
+  done
+  fetch -X PUT -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "$repository/manifests/5" \
+    --data "{\"schemaVersion\": 2, \"config\": ${blobs[0]}, \"layers\": [${blobs[1]}]}"
+  install_arguments+=(--set "agent.config.rules.pull.mirror=$node:5000,agent.config.rules.pull.plain_http=true")
+}
+
+# With the usual discovery by the annotations of Services.
+start_prometheus() {
+  cat >prometheus.yaml <<END
+global: {scrape_interval: 2s}
+scrape_configs:
+  - job_name: services
+    kubernetes_sd_configs: [{role: endpoints, kubeconfig_file: $KUBECONFIG}]
+    relabel_configs:
+      - {source_labels: [__meta_kubernetes_service_annotation_prometheus_io_scrape], regex: "true", action: keep}
+      - source_labels: [__address__, __meta_kubernetes_service_annotation_prometheus_io_port]
+        regex: '(.+?)(?::\d+)?;(\d+)'
+        replacement: \$1:\$2
+        target_label: __address__
+END
+  serve prometheus --config.file=prometheus.yaml --storage.tsdb.path=prometheus --web.listen-address=127.0.0.1:9090
+}
+
+query_is() { fetch http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq -e --arg value "$2" '.data.result[0].value[1] == $value'; }
+browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
+
+test_guide() {
+  step 'follow a guide for Falco'
+  local name address method=/falco.version.service/version password events='sum(falco_events{rule="Read sensitive file untrusted"})'
+  local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
+  openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
+  for name in server client; do
+    openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
+  done 2>/dev/null
+  follow kubernetes 'helm install falco'
+  kubectl -n falco patch svc falco-falcosidekick-ui \
+    --patch '{"spec":{"type":"NodePort","ports":[{"nodePort":32000,"port":2802,"protocol":"TCP","targetPort":2802}]}}'
+  kubectl -n falco get svc falco-falcosidekick-ui -o json | jq -e '.spec.ports | length == 1'
+  start_prometheus
+  expect agent_has_logged 'trigger="pull"'
+  read_shadow
+  expect query_is 'count(up == 1)' 4
+  expect query_is "$events" 1
+  password=$(openssl rand -hex 12)
+  PASSWORD=admin NEW_PASSWORD=$password browse "http://$node:32000" 'Read sensitive file untrusted'
+  expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster transfer-leadership
+  sleep 5
+  query_is "$events" 1
+  kubectl -n falco exec falco-aggregator-1 -- tiercelctl --server 'https://[::1]:2802' cluster wait
+
+  head -c 5 /dev/zero >empty-message
+  address=$(kubectl -n falco get endpointslices --selector kubernetes.io/service-name=falco-grpc -o 'jsonpath={..endpoints[0].addresses[0]}')
+  fetch "https://$address:5060$method" "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
+  fetch --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
+    "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
+
+  step 'log in through Traefik'
+  helm get values falco -n falco >values.yaml
+  command helm template falco deploy/helm/tiercel -n falco --values values.yaml --show-only templates/network.yaml \
+    --set 'falcosidekick.webui.ingress.enabled=true,falcosidekick.webui.ingress.hosts[0].host=alerts.example.org' |
+    kubectl create -f - 2>&1 | grep 'ingress.*created'
+  serve traefik --providers.kubernetesingress --global.checknewversion=false --entrypoints.web.address=127.0.0.1:80 \
+    --entrypoints.secure.address=127.0.0.1:443 --entrypoints.secure.http.tls
+  expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
+  PASSWORD=$password browse https://alerts.example.org 'Read sensitive file untrusted'
+  browse http://alerts.example.org 'Logins need HTTPS'
+  helm uninstall falco -n falco
+  kubectl delete namespace falco
+}
+
+test_upgrade_of_falco() {
+  step "upgrade a release of Falco's chart, without a default storage class, behind a proxy"
+  cp -r "$charts/falco-9.1" falco
+  sed -i '/^  - name: k8s-metacollector/,$d' falco/Chart.yaml
+  mkdir falco/charts
+  cp -r "$charts/falcosidekick-0.12" falco/charts/falcosidekick
+  kubectl annotate storageclass directory storageclass.kubernetes.io/is-default-class-
+  cat >values.yaml <<'END'
+image: &image {pullPolicy: Never}
+driver: {kind: modern_ebpf}
+falcoctl: {image: *image}
+falcosidekick: {enabled: true, image: *image, config: {existingSecret: chat, slack: {minimumpriority: critical}}}
+falco: {httpOutput: {enabled: true}}
+extra: {env: [{name: HTTPS_PROXY, value: "http://127.0.0.1:9"}]}
+customRules:
+  tuning.yaml: |-
+    - {rule: Read sensitive file untrusted, output: tuned=yes, override: {output: append}}
+END
+  command helm install falco ./falco -n falco --create-namespace --values values.yaml
+  kubectl -n falco create secret generic chat --from-literal=SLACK_WEBHOOKURL=http://127.0.0.1:9/
+  rm -rf "/proc/$CONTAINERD_PID/root/var/lib/tiercel/falco-falco"
+  follow kubernetes 'helm upgrade falco'
+  kubectl -n falco rollout status daemonset/falco-agent --timeout 2m
+  expect agent_has_logged 'trigger="pull"'
+  read_shadow
+  expect agent_has_logged tuned=yes
+  kubectl -n falco get pod falco-aggregator-1 | grep Pending
+
+  step 'give the aggregators volumes: the alert arrives, and no object differs from its manifest'
+  ! helm upgrade falco deploy/helm/tiercel -n falco --reuse-values --set aggregator.persistence.storageClassName=directory || exit 1
+  class=directory run_documented <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/kubernetes.md") test-cluster 'class:-fast'
+  expect falco_shows tuned=yes alerts list --output json
+  falco_shows slack receiver list
+  falco_shows 'falco.httpOutput: unknown value' cluster doctor
+  helm get manifest falco -n falco | kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
+  # Helm adds its own annotations and label, which Argo CD would not.
+  ! grep '^[-+] ' difference | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1
+}
+
+falco_shows() { { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"; }
+
+test_falco() {
+  [ -d "$falco_rules" ] && [ -d "$charts" ] || { skip "no rules and charts of Falco; run 'make compat-data'"; return; }
+  start_registry
+  test_guide
+  test_upgrade_of_falco
+}
