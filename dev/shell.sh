@@ -38,3 +38,12 @@ run_documented() { # run_documented FILE MARK [TEXT]
   commands=$(documented "$@")
   eval "$commands"
 }
+
+# refused PATTERN COMMAND...: the command must fail, and for this reason
+refused() {
+  local output
+  if output=$("${@:2}" 2>&1) || ! grep -qE "$1" <<<"$output"; then
+    echo "${*:2}: expected a failure with '$1', found: $output" >&2
+    exit 1
+  fi
+}

@@ -8,12 +8,16 @@ serve() { nsenter --net --target "$CONTAINERD_PID" "$@" >"$1.log" 2>&1 & }
 read_shadow() { echo >"$(dirname "$KUBECONFIG")/read-shadow"; }
 agent_has_logged() { kubectl -n falco logs daemonset/falco-agent -c agent | grep -- "$1"; }
 
-# Stands for ghcr.io.
 start_registry() {
-  local repository=http://$node:5000/v2/falcosecurity/rules/falco-rules file digest blobs=()
-  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: '$node:5000'}}" >registry.yaml
-  serve docker-registry serve registry.yaml
+  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: ':5000'}}" >registry.yaml
+  fetch "http://$node:5000/v2/" >/dev/null || serve docker-registry serve registry.yaml
   expect fetch "http://$node:5000/v2/"
+}
+
+# The registry stands for ghcr.io.
+push_rules() {
+  local repository=http://$node:5000/v2/falcosecurity/rules/falco-rules file digest blobs=()
+  start_registry
   tar -C "$falco_rules" -czf layer.v1+tar.gz falco_rules.yaml
   echo '{}' >config.v1+json
   for file in config.v1+json layer.v1+tar.gz; do
@@ -48,7 +52,7 @@ browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
 
 test_guide() {
   step 'follow a guide for Falco'
-  local name address method=/falco.version.service/version password events='sum(falco_events{rule="Read sensitive file untrusted"})'
+  local name address method=/falco.version.service/version events='sum(falco_events{rule="Read sensitive file untrusted"})'
   local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
   openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
   for name in server client; do
@@ -63,8 +67,7 @@ test_guide() {
   read_shadow
   expect query_is 'count(up == 1)' 4
   expect query_is "$events" 1
-  password=$(openssl rand -hex 12)
-  PASSWORD=admin NEW_PASSWORD=$password browse "http://$node:32000" 'Read sensitive file untrusted'
+  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" 'Read sensitive file untrusted'
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster transfer-leadership
   sleep 5
   query_is "$events" 1
@@ -75,17 +78,6 @@ test_guide() {
   fetch "https://$address:5060$method" "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
   fetch --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
     "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
-
-  step 'log in through Traefik'
-  helm get values falco -n falco >values.yaml
-  command helm template falco deploy/helm/tiercel -n falco --values values.yaml --show-only templates/network.yaml \
-    --set 'falcosidekick.webui.ingress.enabled=true,falcosidekick.webui.ingress.hosts[0].host=alerts.example.org' |
-    kubectl create -f - 2>&1 | grep 'ingress.*created'
-  serve traefik --providers.kubernetesingress --global.checknewversion=false --entrypoints.web.address=127.0.0.1:80 \
-    --entrypoints.secure.address=127.0.0.1:443 --entrypoints.secure.http.tls
-  expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
-  PASSWORD=$password browse https://alerts.example.org 'Read sensitive file untrusted'
-  browse http://alerts.example.org 'Logins need HTTPS'
   helm uninstall falco -n falco
   kubectl delete namespace falco
 }
@@ -101,7 +93,15 @@ test_upgrade_of_falco() {
 image: &image {pullPolicy: Never}
 driver: {kind: modern_ebpf}
 falcoctl: {image: *image}
-falcosidekick: {enabled: true, image: *image, config: {existingSecret: chat, slack: {minimumpriority: critical}}}
+falcosidekick:
+  enabled: true
+  image: *image
+  config: {existingSecret: chat, slack: {minimumpriority: critical}}
+  webui:
+    enabled: true
+    image: *image
+    initContainer: {image: {registry: localhost}}
+    ingress: {enabled: true, hosts: [{host: alerts.example.org, paths: [{path: /}]}]}
 falco: {httpOutput: {enabled: true}}
 extra: {env: [{name: HTTPS_PROXY, value: "http://127.0.0.1:9"}]}
 customRules:
@@ -119,21 +119,30 @@ END
   kubectl -n falco get pod falco-aggregator-1 | grep Pending
 
   step 'give the aggregators volumes: the alert arrives, and no object differs from its manifest'
-  ! helm upgrade falco deploy/helm/tiercel -n falco --reuse-values --set aggregator.persistence.storageClassName=directory || exit 1
+  refused 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values --set aggregator.persistence.storageClassName=directory
   class=directory run_documented <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/kubernetes.md") test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list
-  falco_shows 'falco.httpOutput: unknown value' cluster doctor
+  falco_shows 'Helm values' cluster doctor | tee /dev/stderr | grep -F 'falco.httpOutput: unknown value'
   helm get manifest falco -n falco | kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
   # Helm adds its own annotations and label, which Argo CD would not.
   ! grep '^[-+] ' difference | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1
+
+  step 'log in through Traefik'
+  serve traefik --providers.kubernetesingress --global.checknewversion=false --entrypoints.web.address=127.0.0.1:80 \
+    --entrypoints.secure.address=127.0.0.1:443 --entrypoints.secure.http.tls
+  expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
+  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org 'Read sensitive file untrusted'
+  browse http://alerts.example.org 'Logins need HTTPS'
+  kubectl annotate storageclass directory storageclass.kubernetes.io/is-default-class=true
+  helm uninstall falco -n falco
 }
 
 falco_shows() { { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"; }
 
 test_falco() {
   [ -d "$falco_rules" ] && [ -d "$charts" ] || { skip "no rules and charts of Falco; run 'make compat-data'"; return; }
-  start_registry
+  push_rules
   test_guide
   test_upgrade_of_falco
 }

@@ -3,7 +3,7 @@
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards. Without, it starts a cluster on
 # this machine with the images of `make packages`, and adds the tests that need access to the node, and those in falco.sh. There,
-# TESTS can select from `chart members falco`.
+# TESTS can select from `chart members falco`, or be `release` for the results of `make release`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
@@ -101,7 +101,7 @@ test_members() {
     follow kubernetes 'replicas:-5'
     expect has_voters $replicas
   done
-  ! helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values --set aggregator.replicas=3 || exit 1
+  refused 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values --set aggregator.replicas=3
   step 'go back to three'
   replicas=3 follow kubernetes 'replicas:-3'
   expect has_voters 3
@@ -128,6 +128,21 @@ test_members() {
   expect has_voters 1
   alert last
   uninstall
+}
+
+test_release() {
+  step 'install a release from a registry, verified by cosign'
+  local -x REGISTRY=127.0.0.1:5000/tiercel COSIGN_KEY=$PWD/cosign.key COSIGN_PASSWORD= PATH=$root/.tools/release/bin:$PATH
+  local published
+  cosign() { on_node cosign "$@"; }
+  helm() { on_node helm "$@" $([ "$1" != pull ] || echo --plain-http); }
+  start_registry
+  cosign generate-key-pair
+  published=$(on_node "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
+  run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
+  helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
+  alert released
+  kubectl -n "$namespace" get pods -o 'jsonpath={..image}' | xargs -n 1 | grep @ | sort -u | diff - <(grep -v /charts/ <<<"$published")
 }
 
 test_privileges() {

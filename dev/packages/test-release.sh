@@ -17,12 +17,6 @@ declare -rA in_image=([tiercel-agent]='tiercel-agent tiercelctl' [tiercel-aggreg
 same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
 contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
 
-# refused MESSAGE COMMAND...: the command must fail, and for this reason
-refused() {
-  ! "${@:2}" >"$scratch/refused" 2>&1 || fail "succeeded: ${*:2}"
-  grep -qE "$1" "$scratch/refused" || fail "${*:2}: expected '$1', found: $(cat "$scratch/refused")"
-}
-
 helm() { command helm "$@" --plain-http; }
 verify() { cosign verify --key "${2:-cosign.pub}" --insecure-ignore-tlog "$1"; }
 verify_checksums() { cosign verify-blob --key cosign.pub --insecure-ignore-tlog --bundle SHA256SUMS.sigstore.json SHA256SUMS; }

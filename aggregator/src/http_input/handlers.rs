@@ -134,7 +134,7 @@ fn report(request: &HttpRequest, input: &HttpInput, rejected: Vec<Rejection>) {
 
 /// The client, by its address without the port.
 fn sender(request: &HttpRequest) -> Sender {
-    let address = request.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
+    let address = request.peer_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
     Sender { kind: SenderKind::HttpInput, name: address.into() }
 }
 

@@ -90,7 +90,9 @@ for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "t
         chart = shutil.copytree(CHART, Path(directory, "tiercel"))
         (chart / "values.yaml").write_text(defaults)
         for name, values in cases.items():
-            if "images" in defaults or "agent" not in values:
-                validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], "--set=monitoring.prometheusRule.enabled=true", chart=chart)
+            ours = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
+            validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], ours, chart=chart)
+            if "images" not in defaults and install(values, ours, chart=chart) != install({"tty": False, **values}, ours):
+                failures.append(f"{name}: --reuse-values gives other objects")
 print(f"{len(checked)} manifests", *failures, sep="\n")
 sys.exit(bool(failures))

@@ -6,9 +6,9 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
 {{- if not (hasKey .Values "ofFalco") }}
   {{- $defaults := .Files.Get "defaults.yaml" | fromYaml }}
   {{- $falco := omit .Values "global" }}
-  {{- range $key, $default := $defaults }}
+  {{- range $key, $_ := $defaults }}
     {{- $_ := unset $falco $key }}
-    {{- if not (get $.Values $key) }}{{ $_ := set $.Values $key (deepCopy $default) }}{{ end }}
+    {{- if kindIs "invalid" (index $.Values $key) }}{{ $_ := unset $.Values $key }}{{ include "tiercel.fill" (list $.Values $defaults) }}{{ end }}
   {{- end }}
   {{- include "tiercel.checkValues" (list $falco (keys $defaults)) }}
   {{- $_ := set .Values "ofFalco" $falco }}
@@ -33,6 +33,14 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
   {{- if eq (toString ((($falco.falcosidekick).webui).redis).storageEnabled) "false" }}
     {{- $_ := mergeOverwrite .Values.aggregator (dict "replicas" 1 "persistence" (dict "enabled" false)) }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Adds the keys of the second map that the first lacks, at any depth. */}}
+{{- define "tiercel.fill" -}}
+{{- range $key, $default := last . }}
+  {{- if not (hasKey (first $) $key) }}{{ $_ := set (first $) $key (deepCopy $default) }}
+  {{- else if and (kindIs "map" $default) (kindIs "map" (get (first $) $key)) }}{{ include "tiercel.fill" (list (get (first $) $key) $default) }}{{ end }}
 {{- end }}
 {{- end }}
 
