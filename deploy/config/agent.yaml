@@ -9,6 +9,7 @@
 
 rules:
   # files: [/etc/tiercel/rules.d]   # files or directories, instead of the built-in rules
+  skip_missing: false               # run without files that do not exist, and report them
   builtin: false                    # load the built-in rules too, before the files
   # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry instead, see docs/fleet-rules.md
   switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Read *"}}]

@@ -68,6 +68,7 @@ test_guide() {
   expect query_is 'count(up == 1)' 4
   expect query_is "$events" 1
   PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" 'Read sensitive file untrusted'
+  expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster doctor
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster transfer-leadership
   sleep 5
   query_is "$events" 1
@@ -96,7 +97,7 @@ falcoctl: {image: *image}
 falcosidekick:
   enabled: true
   image: *image
-  config: {existingSecret: chat, slack: {minimumpriority: critical}}
+  config: {existingSecret: chat, slack: {minimumpriority: critical}, teams: {webhookurl: CHANGE-ME}}
   webui:
     enabled: true
     image: *image
@@ -123,7 +124,7 @@ END
   class=directory run_documented <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/kubernetes.md") test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list
-  falco_shows 'Helm values' cluster doctor | tee /dev/stderr | grep -F 'falco.httpOutput: unknown value'
+  falco_shows warning: cluster doctor | tee /dev/stderr | cut -d: -f3 | sort -u | diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
   helm get manifest falco -n falco | kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
   # Helm adds its own annotations and label, which Argo CD would not.
   ! grep '^[-+] ' difference | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1

@@ -291,6 +291,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
                 config["rules"]["pull"] = json!({
                     "artifacts": ["falco-rules:5"], "mirror": format!("{address}/mirror"), "interval": "1s",
                     "credentials_file": fleet.scratch.join("credentials"),
+                    "files": if name == "second" { json!(["falco_rules.yaml", "absent.yaml"]) } else { json!([]) },
                 });
             },
         )
@@ -331,6 +332,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     assert!(get(new.status(), "/rules").unwrap().1.contains("Sensitive file read by unexpected program"));
     let _registry = start_registry();
     detect(&new, "Newer", &scope);
+    wait_for_state(&new, "no artifact contains absent.yaml");
 }
 
 #[test]

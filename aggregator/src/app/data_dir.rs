@@ -58,6 +58,9 @@ pub(super) async fn identify(config: &Config, credentials: &Credentials) -> anyh
     let owner = find_owner(config)?;
     keep_history(config, owner)?;
     if let Some(LogOwner { node: Some(node), has_joined, .. }) = owner {
+        // `recover` and `restore` write a new log, also on a node that is no founder.
+        let founders = &config.cluster.members;
+        let has_joined = has_joined || !founders.is_empty() && !founders.contains_key(&node);
         return Ok(NodeIdentity { node: config.node_id.unwrap_or(node), has_joined });
     }
     match &config.cluster.join_token_file {

@@ -8,6 +8,8 @@ use super::converter::{Converter, Section, set, text};
 
 const DEFAULT_ARTIFACT: &str = "falco-rules:5";
 const DEFAULT_FILE: &str = "falco_rules.yaml";
+const AUDIT_ARTIFACT: &str = "k8saudit-rules:0";
+const AUDIT_FILE: &str = "k8s_audit_rules.yaml";
 const DEFAULT_INDEX: &str = "https://falcosecurity.github.io/falcoctl/index.yaml";
 
 /// Where falcoctl installs files, and where both charts mount `customRules`.
@@ -21,15 +23,16 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     if !additions.is_empty() {
         set(target, "agent.config.rules.append_output", additions.into());
     }
-    let mut pull = pull(values, converter, target);
     let listed = ["falco.rules_files", "falco.rules_file"].map(|path| converter.take(values, path));
     let listed = listed.into_iter().flatten().next().map(|files| files.list());
-    let (mut pulled, local) = files(values, listed.as_deref(), converter, target);
+    let mounts = mount_paths(converter, target);
+    let (mut pulled, local) = files(values, listed.as_deref(), &mounts, converter);
+    let mut pull = pull(values, &pulled, &mounts, converter);
     let artifacts = pull["artifacts"].as_array().map_or(0, Vec::len);
-    if listed.is_none() && !pull["artifacts"][0].as_str().is_some_and(|first| name(first) == name(DEFAULT_ARTIFACT)) {
-        pulled.clear();
-    } else if pulled.is_empty() {
+    if pulled.is_empty() {
         pull = json!({"artifacts": []});
+    } else if listed.is_none() && name(&text(&pull["artifacts"][0])) != name(DEFAULT_ARTIFACT) {
+        pulled.clear();
     } else if pulled.len() < artifacts {
         converter.leave_out(
             "falcoctl.config.artifact.install.refs",
@@ -37,6 +40,9 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
         );
     }
     pull["files"] = pulled.into();
+    if local.iter().any(|path| !path.starts_with(CUSTOM)) {
+        set(target, "agent.config.rules.skip_missing", true.into());
+    }
     set(target, "agent.config.rules.files", local.into());
     if values.value["rules"] == "builtin" {
         return ["falcoctl", "falco.rules_files"]
@@ -49,31 +55,44 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
 }
 
 /// Returns `rules.pull` without its files.
-fn pull(values: &Section<'_>, converter: &mut Converter, target: &mut Value) -> Value {
+fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &mut Converter) -> Value {
     let plugins = values.get("falco.load_plugins").map(|plugins| plugins.list()).unwrap_or_default();
     let mut take = |path: &str| converter.take(values, &format!("falcoctl.{path}"));
     let mut pull = json!({"at_start": true, "interval": take("config.artifact.follow.every").map_or("168h".to_owned(), |it| it.text())});
-    let mut artifacts: Vec<String> = Vec::new();
+    let mut references = Vec::new();
+    let mut has_default = false;
     for (action, option, off) in [("install", "at_start", json!(false)), ("follow", "interval", json!("0s"))] {
-        let references = take(&format!("config.artifact.{action}.refs")).map(|it| it.list()).unwrap_or_default();
+        let given = take(&format!("config.artifact.{action}.refs")).map(|it| it.list());
         if take(&format!("artifact.{action}.enabled")).is_some_and(|it| it.text() == "false") {
             pull[option] = off;
             continue;
         }
-        for reference in references.into_iter().filter(|reference| has_rules(reference, &plugins)) {
-            if artifacts.iter().all(|known| name(known) != name(&reference)) {
-                artifacts.push(reference);
-            }
-        }
+        has_default |= given.is_none();
+        references.extend(given.into_iter().flatten().filter(|reference| has_rules(reference, &plugins)));
         if take(&format!("artifact.{action}.args")).is_some_and(|it| it.text().contains("--plain-http")) {
             pull["plain_http"] = true.into();
+        }
+    }
+    let is_offline = pull["at_start"] == false && pull["interval"] == "0s";
+    // Falco's image has these files. An artifact of the user can have them too.
+    let is_official = references.iter().all(|reference| !reference.contains('/'));
+    let needs = |file: &str| files.iter().any(|listed| listed == file);
+    references.extend((needs(DEFAULT_FILE) && (has_default || is_official)).then(|| DEFAULT_ARTIFACT.to_owned()));
+    references.extend((needs(AUDIT_FILE) && is_official).then(|| AUDIT_ARTIFACT.to_owned()));
+    let mut artifacts: Vec<String> = Vec::new();
+    for reference in references {
+        if !artifacts.iter().any(|known| is_same(known, &reference)) {
+            artifacts.push(reference);
         }
     }
     // The others need the macros of this one.
     artifacts.sort_by_key(|reference| name(reference) != name(DEFAULT_ARTIFACT));
     pull["artifacts"] = if artifacts.is_empty() { json!([DEFAULT_ARTIFACT]) } else { artifacts.into() };
-    let login = |it: &Section<'_>| ["registry", "user", "password"].map(|key| text(&it.value[key])).join(",");
-    let logins = take("config.registry.auth.basic").map(|all| all.children().iter().map(login).collect::<Vec<_>>());
+    let login = |it: &Section<'_>| {
+        let [registry, user, password] = ["registry", "user", "password"].map(|key| text(&it.value[key]));
+        (registry, json!({"username": user, "password": password}))
+    };
+    let logins = take("config.registry.auth.basic").map(|all| all.children().iter().map(login).collect::<Value>());
     let has_own_index =
         take("config.indexes").is_some_and(|all| all.children().iter().any(|it| it.value["url"] != DEFAULT_INDEX));
     if has_own_index {
@@ -82,9 +101,14 @@ fn pull(values: &Section<'_>, converter: &mut Converter, target: &mut Value) -> 
             "write the registry into `refs`, or set `agent.config.rules.pull.mirror`",
         );
     }
+    if is_offline && !files.is_empty() {
+        let reason = "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
+        converter.leave_out("falcoctl.artifact.install.enabled", reason);
+    }
     if let Some(logins) = logins {
-        converter.add_secret("credentials_file", "falcoctl.config.registry.auth.basic", &logins.join(";"), &mut pull);
-    } else if let Some(path) = mount_paths(target).into_iter().find(|path| path.contains("/.docker")) {
+        let text = json!({"auths": logins}).to_string();
+        converter.add_secret("credentials_file", "falcoctl.config.registry.auth.basic", &text, &mut pull);
+    } else if let Some(path) = mounts.iter().find(|path| path.contains("/.docker")) {
         pull["credentials_file"] =
             format!("{}/config.json", path.trim_end_matches("config.json").trim_end_matches('/')).into();
     }
@@ -96,6 +120,12 @@ fn name(reference: &str) -> &str {
     reference.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default()
 }
 
+/// Compares without versions. A short name stands for that name in any registry.
+fn is_same(first: &str, second: &str) -> bool {
+    let places = first.rsplit_once('/').zip(second.rsplit_once('/'));
+    name(first) == name(second) && places.is_none_or(|((first, _), (second, _))| first == second)
+}
+
 /// The others are plugins, which are built in.
 fn has_rules(reference: &str, plugins: &[String]) -> bool {
     let name = name(reference);
@@ -105,16 +135,33 @@ fn has_rules(reference: &str, plugins: &[String]) -> bool {
         || reference.contains('/') && !reference.contains("/plugin/") && !is_plugin
 }
 
-fn mount_paths(target: &Value) -> Vec<String> {
-    target["agent"]["volumeMounts"].as_array().into_iter().flatten().map(|mount| text(&mount["mountPath"])).collect()
+/// Returns the paths of the mounts that the chart keeps, and reports what falcoctl or Falco would have read from the pod.
+fn mount_paths(converter: &mut Converter, target: &Value) -> Vec<String> {
+    let all = |key: &str| target["agent"][key].as_array().into_iter().flatten();
+    for name in all("env").map(|it| text(&it["name"])).filter(|name| name.starts_with("FALCOCTL_ARTIFACT_")) {
+        converter.leave_out(&name, "set `falcoctl.config.artifact`");
+    }
+    let mut paths = Vec::new();
+    for mount in all("volumeMounts") {
+        let path = text(&mount["mountPath"]);
+        let name = format!("volumeMounts[{path}]");
+        if !all("volumes").any(|volume| volume["name"] == mount["name"]) {
+            converter.leave_out(&name, "`mounts.volumes` lacks its volume");
+        } else if path.starts_with("/etc/falco/config.d") || path == "/etc/falco/falco.yaml" {
+            converter.leave_out(&name, "set `agent.config`");
+        } else {
+            paths.push(path);
+        }
+    }
+    paths
 }
 
-/// Returns the names of the files of artifacts, and the paths of all others. Unlike Falco, the agent does not skip missing ones.
+/// Returns the names of the files of artifacts, and the paths of all others.
 fn files(
     values: &Section<'_>,
     listed: Option<&[String]>,
+    mounts: &[String],
     converter: &mut Converter,
-    target: &Value,
 ) -> (Vec<String>, Vec<String>) {
     let default = [
         format!("{INSTALLED}/{DEFAULT_FILE}"),
@@ -122,7 +169,6 @@ fn files(
         CUSTOM_OF_FALCO.to_owned(),
     ];
     let custom: Vec<_> = values.get("customRules").iter().flat_map(Section::entries).map(|(name, _)| name).collect();
-    let mounts = mount_paths(target);
     let (mut pulled, mut local) = (Vec::new(), Vec::new());
     for entry in listed.unwrap_or(&default) {
         let path = Path::new(entry);
@@ -143,6 +189,9 @@ fn files(
     }
     if !custom.is_empty() && !local.iter().any(|path| path.starts_with(CUSTOM)) {
         converter.leave_out("customRules", &format!("`falco.rules_files` lacks {CUSTOM_OF_FALCO}"));
+    }
+    if pulled.is_empty() && local.is_empty() {
+        converter.leave_out("falco.rules_files", "none of them exists, so the built-in rules are used");
     }
     (pulled, local)
 }

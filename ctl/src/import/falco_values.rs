@@ -1,6 +1,6 @@
 //! Converts the values of Falco's Helm chart to those of our chart. The pods of the chart do so at their start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
@@ -35,14 +35,18 @@ pub(super) fn convert(
     // Unlike `parse`, it keeps "true" a text, as Helm does. Its message would quote the file, which has secrets.
     let source = serde_saphyr::from_str::<Value>(text).map_err(|error| anyhow!("{}", error.without_snippet()))?;
     let mut source = Some(source).filter(Value::is_object).context("expected YAML with keys and values")?;
-    if source["falcosidekick"]["enabled"] == false {
-        let mut rest = source["falcosidekick"].take();
-        rest["enabled"].take();
-        rest["fullfqdn"].take();
-        converter.leave_out_rest(
-            &Section { path: "falcosidekick".to_owned(), ..Section::root(&rest) },
-            &json!({"else": "`falcosidekick.enabled` is false"}),
-        );
+    for path in ["falcosidekick", "falcosidekick.webui"] {
+        let section = source.pointer_mut(&format!("/{}", path.replace('.', "/")));
+        let Some(mut rest) = section.filter(|it| it["enabled"] == false).map(Value::take) else { continue };
+        // The rest of `webui` can be defaults.
+        if path == "falcosidekick" {
+            rest["enabled"].take();
+            rest["fullfqdn"].take();
+            let rest = Section { path: path.to_owned(), ..Section::root(&rest) };
+            converter.leave_out_rest(&rest, &json!({"else": "`falcosidekick.enabled` is false"}));
+        } else if rest["ingress"]["enabled"] == true || !is_unset(&rest["redis"]["storageClass"]) {
+            converter.leave_out(path, "`falcosidekick.webui.enabled` is false");
+        }
     }
     let values = Section::root(&source);
     let mut target = json!({});
@@ -50,6 +54,7 @@ pub(super) fn convert(
     converter.apply(&table, &values, &mut target);
     falco_rules::convert(&values, converter, &mut target);
     outputs(&values, converter, &mut target);
+    grpc(&values, variables.is_some(), converter, &mut target);
     plugins(&values, converter, &mut target);
     sockets(&values, converter, &mut target);
     notifications(&values, variables, converter, &mut target);
@@ -92,10 +97,6 @@ fn objects(values: &Section<'_>, converter: &mut Converter, target: &mut Value) 
     if webui["redis"]["storageEnabled"] == false {
         merge(target, json!({"aggregator": {"replicas": 1, "persistence": {"enabled": false}}}));
     }
-    // The converter skips empty values, but this one selects the port.
-    if values.value["falco"]["grpc"]["unixSocketPath"] == "" {
-        set(target, "agent.config.outputs.grpc.listen", "[::]:5060".into());
-    }
     Ok(())
 }
 
@@ -109,9 +110,9 @@ fn outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) 
     let format = if is_json { "json" } else { "text" };
     let [file, program, http] =
         ["file", "program", "http"].map(|it| take(&format!("{it}_output.enabled")).is_some_and(|it| it == "true"));
-    // The root directory is read-only.
-    let path =
-        Path::new("/var/lib/tiercel").join(take("file_output.filename").unwrap_or_else(|| "events.txt".to_owned()));
+    let name = take("file_output.filename").unwrap_or_else(|| "events.txt".to_owned());
+    let is_only_syslog = take("syslog_output.enabled").is_some_and(|it| it == "true")
+        && target["agent"]["config"]["outputs"]["stdout"]["enabled"] == false;
     let (command, url) = (take("program_output.program"), take("http_output.url"));
     let mut options = json!({"enabled": true, "format": format, "url": url});
     take("http_output.ca_bundle")
@@ -128,24 +129,49 @@ fn outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) 
         }
     }
     let mut outputs = json!({});
+    if is_only_syslog {
+        converter.leave_out("falco.syslog_output.enabled", "add a receiver of the kind `syslog`");
+    }
     if file {
+        // The root directory is read-only.
+        let (data, mut path) = (Path::new("/var/lib/tiercel"), PathBuf::from(name));
+        let mut mounts = target["agent"]["volumeMounts"].as_array().into_iter().flatten();
+        if !path.starts_with("/dev") && !mounts.any(|mount| path.starts_with(text(&mount["mountPath"]))) {
+            if path.is_absolute() {
+                converter.leave_out("falco.file_output.filename", "no volume has this path; it is in /var/lib/tiercel");
+            }
+            path = data.join(path.file_name().unwrap_or_default());
+        }
         outputs["file"] = json!({"enabled": true, "format": format, "path": path});
     }
     if let Some(command) = command.filter(|_| program) {
         outputs["program"] = json!({"enabled": true, "format": format, "command": command});
         converter.leave_out("falco.program_output.program", "it finds only BusyBox in the image, without jq and curl");
     }
-    // With falcosidekick, Falco's chart replaces the URL.
+    // With falcosidekick, Falco's chart enables this output, and gives it a URL unless it has one.
     let own_host = format!("//{}-falcosidekick", values.value["release"].as_str().unwrap_or("falco"));
-    let is_replaced = values.value["falcosidekick"]["enabled"] == true;
-    match url.filter(|_| http) {
-        Some(url) if !is_replaced && !url.contains(&own_host) => outputs["http"] = options,
+    let has_sidekick = values.value["falcosidekick"]["enabled"] == true;
+    let is_ours = |url: &str| url.contains(if has_sidekick { "falcosidekick" } else { &own_host });
+    match url.filter(|_| http || has_sidekick) {
+        Some(url) if !is_ours(&url) => outputs["http"] = options,
         Some(_) => converter.leave_out("falco.http_output.url", "the agents send their alerts to the aggregators"),
-        None if http && !is_replaced => converter.leave_out("falco.http_output.enabled", "there is no URL"),
+        None if http && !has_sidekick => converter.leave_out("falco.http_output.enabled", "there is no URL"),
         None => {}
     }
     if outputs != json!({}) {
         merge(target, json!({"agent": {"config": {"outputs": outputs}}}));
+    }
+}
+
+/// The chart has certificates, a Service and a NetworkPolicy only for this port.
+fn grpc(values: &Section<'_>, is_chart: bool, converter: &mut Converter, target: &mut Value) {
+    let address = values.get("falco.grpc.bind_address").map(|it| it.text()).filter(|it| !it.starts_with("unix:"));
+    if address.as_ref().is_some_and(|address| !address.ends_with(":5060")) {
+        converter.leave_out("falco.grpc.bind_address", "the port is 5060");
+    }
+    // The converter skips empty values, but this one selects the port. The chart does so itself, if it has certificates.
+    if address.is_some() || values.value["falco"]["grpc"]["unixSocketPath"] == "" && !is_chart {
+        set(target, "agent.config.outputs.grpc.listen", "[::]:5060".into());
     }
 }
 
@@ -177,7 +203,7 @@ fn plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) 
 
 fn audit(source: &str, certificate: &str) -> Value {
     let Some((scheme @ ("http" | "https"), address)) = source.trim().split_once("://") else {
-        return json!({"file": source.trim().trim_start_matches("tail://")});
+        return json!({"file": source.trim().trim_start_matches("tail://").trim_start_matches("file://")});
     };
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let listen = if host.starts_with(':') { format!("[::]{host}") } else { host.to_owned() };
@@ -232,7 +258,9 @@ fn notifications(
     }
 
     let mut config = converter.take(values, "falcosidekick.config").map_or_else(|| json!({}), |it| it.value.clone());
-    let value = |it: &Value| it["value"].as_str().map(str::to_owned).or_else(|| std::env::var(text(&it["name"])).ok());
+    // Kubernetes has read the Secrets and expanded `$(NAME)`.
+    let of_pod = |it: &Value| std::env::var(text(&it["name"])).ok().filter(|_| is_chart);
+    let value = |it: &Value| of_pod(it).or_else(|| it["value"].as_str().map(str::to_owned));
     let extra = config["extraEnv"].take();
     let extra = extra.as_array().into_iter().flatten().filter_map(|it| Some((text(&it["name"]), value(it)?)));
     let mut first = falcosidekick::environment(variables, converter);

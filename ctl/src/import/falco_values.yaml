@@ -84,7 +84,6 @@ falco.http_output.compress_uploads: {"false": "", else: "- not supported"}
 falco.http_output.echo: ""
 falco.http_output.keep_alive: ""
 falco.http_output.max_consecutive_timeouts: ""
-falco.syslog_output.enabled: ""
 falco.grpc.unixSocketPath: {"unix:///var/run/falco/falco.sock": "", else: agent.config.outputs.grpc.listen}
 falco.grpc.bind_address: {"unix:///var/run/falco/falco.sock": "", else: agent.config.outputs.grpc.listen}
 falco.grpc.listenPort: {"5060": "", else: "- the port is 5060"}
@@ -96,7 +95,7 @@ falco.grpc_output.enabled: ""
 falco.syscall_event_drops.actions: agent.config.capture.event_drops.actions
 falco.syscall_event_drops.threshold: agent.config.capture.event_drops.threshold
 falco.syscall_event_drops.rate: agent.config.capture.event_drops.rate
-falco.syscall_event_drops.max_burst: agent.config.capture.event_drops.max_burst
+falco.syscall_event_drops.max_burst: {"0": "- it must be at least 1", else: agent.config.capture.event_drops.max_burst}
 falco.syscall_event_drops.simulate_drops: {"false": "", else: "- not supported"}
 falco.log_level: {info: "", else: "- set RUST_LOG in `agent.env`"}
 falco.engine: ""

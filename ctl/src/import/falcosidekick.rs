@@ -33,6 +33,9 @@ const FIXED_LABELS: [&str; 8] =
 const DISABLED: &str = "disabled in falcosidekick";
 const NO_MUTUAL_TLS: &str = "no output uses it";
 
+/// More disabled outputs are a copy of the defaults of the chart, as with `--reuse-values`. Nobody has chosen them.
+const DISABLED_OUTPUTS_MAX: usize = 20;
+
 static TABLE: LazyLock<Value> = LazyLock::new(|| parse(include_str!("falcosidekick.yaml")).expect("tests read it"));
 
 pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
@@ -128,11 +131,12 @@ fn is_on(section: &Section<'_>, name: &str) -> bool {
 fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let mut receivers = Vec::new();
     let mut routes = Vec::new();
+    let mut disabled = Vec::new();
     for (name, rules) in rules(&table["outputs"]) {
         let Some(output) = config.get(name) else { continue };
         let Some(addresses) = addresses(&output, rules) else {
             converter.mark(&output);
-            converter.leave_out(name, DISABLED);
+            disabled.push(name);
             continue;
         };
         let Some(kind) = rules["kind"].as_str() else {
@@ -188,6 +192,11 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
             }
             receivers.push(receiver);
         }
+    }
+    if disabled.len() > DISABLED_OUTPUTS_MAX {
+        _ = ["mutualtlsfilespath", "aws.checkidentity", "aws.useirsa"].map(|default| converter.take(config, default));
+    } else {
+        disabled.iter().for_each(|name| converter.leave_out(name, DISABLED));
     }
     set(target, "route", route(routes, &mut receivers));
     set(target, "receivers", receivers.into());

@@ -4,6 +4,7 @@
 //! both, one line for each setting.
 
 mod alertmanager;
+mod check;
 mod converter;
 mod falco_rules;
 mod falco_values;
@@ -20,6 +21,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::output::{Output, message, yaml};
+use check::Check;
 use converter::Converter;
 
 #[derive(Debug, Clone, Args)]
@@ -51,6 +53,10 @@ pub(crate) struct ImportArguments {
     /// For falco-values: directory with the keys of the Secrets that `existingSecret` names.
     #[arg(long, value_name = "DIRECTORY")]
     variables: Option<PathBuf>,
+
+    /// Leave out the receivers and sections that `check` of this tiercel-aggregator refuses, so that it can start.
+    #[arg(long, value_name = "PROGRAM", requires_all = ["output_dir", "program"])]
+    check_with: Option<PathBuf>,
 }
 
 /// Program whose configuration can be imported.
@@ -73,7 +79,7 @@ enum Input {
 
 /// Prints the converted configuration to standard output, and what is left to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    let ImportArguments { source, file, secrets_dir, base, output_dir, program, variables } = arguments;
+    let ImportArguments { source, file, secrets_dir, base, output_dir, program, variables, check_with } = arguments;
     let name = file.display().to_string();
     let mut converter = Converter::new(output_dir.as_ref().unwrap_or(secrets_dir));
     let input = if file.is_dir() { Input::Variables(read_variables(file)?) } else { Input::Text(read(file)?) };
@@ -84,12 +90,18 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     if let Some(program) = program {
         converted = Some(converted[program]["config"].take()).filter(Value::is_object).unwrap_or_else(|| json!({}));
     }
+    if let Some(directory) = output_dir {
+        converter.write_secrets()?;
+        if let Some(program) = check_with {
+            let check = Check { program, file: &directory.join("aggregator.yaml"), base: &config };
+            check.remove_refused(&mut converted, &mut converter)?;
+        }
+    }
     if program.as_deref() == Some("aggregator") {
         converted["notes"] = converter.notes().map(|note| format!("Helm values of Falco: {note}")).collect();
     }
     merge(&mut config, converted);
     if let Some(directory) = output_dir {
-        converter.write_secrets()?;
         let path = directory.join(format!("{}.yaml", program.as_deref().unwrap_or("aggregator")));
         std::fs::write(&path, yaml(&config)?).with_context(|| format!("failed to write {}", path.display()))?;
     } else if output.is_data() {

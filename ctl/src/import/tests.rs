@@ -108,14 +108,38 @@ falcosidekick:
             ingress:
               host: a.example.org
               tlsSecretName: tls
+            agent:
+              config:
+                outputs:
+                  stdout:
+                    format: json
+                rules:
+                  files: []
+                  pull:
+                    at_start: true
+                    interval: 168h
+                    artifacts:
+                      - falco-rules:5
+                    files:
+                      - falco_rules.yaml
+            rules: falco
             ---
             Not imported:
-              rbac.create: the chart creates its own roles
-              falcosidekick.webui.ingress.hosts: only the first one is used
-              falcosidekick.config: `falcosidekick.enabled` is false
-              falco.grpc.enabeld: unknown value
+              falcosidekick.webui.ingress.hosts: the web UI is at / of the first host
+              rbac.create: the chart creates its own accounts and roles
+              falco.grpc.enabeld: unknown value; did you mean enabled?
         "#]],
     );
+}
+
+#[test]
+fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
+    let table = super::parse(include_str!("falcosidekick.yaml")).unwrap();
+    let outputs = table["outputs"].as_object().unwrap().keys().filter(|name| !name.contains('.'));
+    let text: String = outputs.map(|name| format!("{name}: {{minimumpriority: debug}}\n")).collect();
+    let mut converter = Converter::new(Path::new("/secrets"));
+    super::convert(Falcosidekick, Input::Text(text + "mutualtlsfilespath: /etc/certs"), None, &mut converter).unwrap();
+    assert_eq!(converter.notes().collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
@@ -174,9 +198,9 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
               /secrets/slack-webhookurl: value of slack.webhookurl
             Not imported:
               slack.footer: messages have a link to the web UI instead, with `external_url`
-              teams: disabled in falcosidekick
               loki.checkcert: certificates are always verified; set `ca_file` to the CA or to the certificate of the server
               webhook.customheaders.X-Api-Key: it may be a secret; add it to `headers` yourself
+              teams: disabled in falcosidekick
               slack.color: no equivalent
         "#]],
     );

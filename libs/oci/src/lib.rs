@@ -86,7 +86,9 @@ impl Reference {
         let short = text.split([':', '@']).next()?;
         let address = match short.strip_suffix("-rules").filter(|_| !text.contains('/')) {
             None => text.to_owned(),
-            Some(_) if short.starts_with("falco-") => format!("{OFFICIAL_HOST}falcosecurity/rules/{text}"),
+            Some(name) if name.starts_with("falco") || name == "application" => {
+                format!("{OFFICIAL_HOST}falcosecurity/rules/{text}")
+            }
             Some(plugin) => format!("{OFFICIAL_HOST}falcosecurity/plugins/ruleset/{plugin}{}", &text[short.len()..]),
         };
         let mirrored = mirror.zip(address.strip_prefix(OFFICIAL_HOST));

@@ -45,6 +45,8 @@ pub(super) struct RawNode {
 pub(super) struct RawRules {
     /// Rule files, or directories of them. Default: the built-in rules.
     pub(super) files: Vec<PathBuf>,
+    /// Run without those of `files` that do not exist, as Falco does, and report them as degraded. Default: false.
+    pub(super) skip_missing: bool,
     /// Load the built-in rules before `files`. Default: false.
     pub(super) builtin: bool,
     pub(super) pull: RawPull,

@@ -34,6 +34,7 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
             additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()
         },
+        skip_missing: raw.skip_missing,
         watch: raw.watch.unwrap_or(true),
         settings_files: Vec::new(),
         with_audit,

@@ -131,7 +131,11 @@ impl Artifacts {
             self.save();
         }
         result?;
-        ensure!(self.files().is_some(), "no artifact has a file of rules.pull.files");
+        let files = self.files().unwrap_or_default();
+        for name in &self.config.files {
+            ensure!(files.iter().any(|file| file.name == format!("pulled/{name}")), "no artifact contains {name}");
+        }
+        ensure!(!files.is_empty(), "the artifacts contain no rule file");
         Ok(())
     }
 

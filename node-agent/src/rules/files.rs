@@ -18,9 +18,13 @@ use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
 use super::builtin;
 use crate::capture::syscall::recorded_kinds;
 use crate::config::{CaptureSource, RulesConfig};
+use crate::health::report_problem;
 
 /// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70 MB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
+
+/// Falco lists these by default, so most installations do not have them.
+const OPTIONAL: [&str; 2] = ["/etc/falco/falco_rules.local.yaml", "/etc/falco/rules.d"];
 
 /// Longest expanded condition that the cluster gets. Longer ones contain a threat feed.
 const DESCRIBED_BYTES_MAX: usize = 128 << 10;
@@ -108,8 +112,21 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load_for(config: &RulesConfig, pulled: &Pulled, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
-    files.extend(read(&config.files)?);
+    files.extend(read(&configured(config))?);
     Ok(compile(&files, config, recorded))
+}
+
+/// Returns the configured paths, without those that are skipped.
+pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
+    if !config.skip_missing {
+        return config.files.clone();
+    }
+    let (missing, present): (Vec<_>, _) =
+        config.files.iter().cloned().partition(|path| path.try_exists().is_ok_and(|exists| !exists));
+    let missing = missing.iter().filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()));
+    let missing = missing.map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");
+    report_problem("rule_files", (!missing.is_empty()).then(|| format!("skipped rules that do not exist: {missing}")));
+    present
 }
 
 /// Returns the events that the source records; `None` for capture files.

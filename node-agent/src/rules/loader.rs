@@ -199,8 +199,8 @@ impl RuleLoader {
 
     /// Returns all files in the order of loading. The configured ones wait for the first pull, because they may need its macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
-        let configured = if self.pulled == Pulled::Pending { &[][..] } else { &self.config.files };
-        let configured = files::read_each(configured, files::open_without_blocking);
+        let configured = if self.pulled == Pulled::Pending { Vec::new() } else { files::configured(&self.config) };
+        let configured = files::read_each(&configured, files::open_without_blocking);
         self.base_files().into_iter().map(Ok).chain(configured).collect()
     }
 

@@ -119,6 +119,16 @@ fn missing_file_without_a_saved_version_prevents_the_start() {
 }
 
 #[test]
+fn skipped_files_are_reported_except_for_the_defaults_of_falco() {
+    let mut node = Node::new();
+    node.config.skip_missing = true;
+    node.config.files.extend(["/no/such.yaml".into(), "/etc/falco/falco_rules.local.yaml".into()]);
+    assert_eq!(state(&node.start()), state(&Node::new().start()));
+    let reported = crate::health::components().all().into_iter().find(|it| it.name == "rule_files").unwrap();
+    assert_eq!(reported.reason, "skipped rules that do not exist: /no/such.yaml");
+}
+
+#[test]
 fn inactive_rules_have_a_reason() {
     let node = Node::new();
     node.run(

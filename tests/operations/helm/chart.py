@@ -1,4 +1,4 @@
-"""Renders the chart, and runs its init containers with the tiercelctl in the first argument."""
+"""Renders the chart, and runs the import of its pods with the tiercelctl in the first argument."""
 
 import base64
 import subprocess

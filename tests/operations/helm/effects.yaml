@@ -22,16 +22,17 @@
       rules_files: [/etc/falco/falco_rules.yaml, /etc/falco/falco-incubating_rules.yaml, /etc/falco/rules.d, /own/b.yaml, /no/c.yaml]
       rules: [{disable: {tag: network}}]
       append_output: [{suggested_output: true}, {match: {source: syscall}, extra_output: on %evt.cpu, extra_fields: [proc.cwd, {a: "%b"}]}]
-    mounts: {volumeMounts: [{name: own, mountPath: /own}]}
+    mounts: {volumes: [{name: own, emptyDir: {}}], volumeMounts: [{name: own, mountPath: /own}]}
     falcoctl:
       artifact: {follow: {enabled: false}}
       config:
-        registry: {auth: {basic: [{registry: r, user: u, password: p}]}}
+        registry: {auth: {basic: [{registry: r, user: u, password: "p;q"}]}}
         artifact: {install: {refs: ["falco-incubating-rules:6", "r/falco-rules:5", "k8smeta:0.4", "r/plugin/json:0"]}}
   agent:
     - "artifacts: ['r/falco-rules:5', 'falco-incubating-rules:6']"
-    - "credentials_file: FILE_WITH_722c752c70, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
+    - "credentials_file: FILE_WITH_7b226175746873223a7b2272223a7b22757365726e616d65223a2275222c2270617373776f7264223a22703b71227d7d7d, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
     - "files: [/etc/tiercel/rules.d, /own/b.yaml]"
+    - "skip_missing: true"
     - "switches: [{disable: {tag: network}}]"
     - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
   aggregator: ["falco.rules_files[/no/c.yaml]: no volume has this path"]
@@ -72,3 +73,28 @@
 - {values: {falco: {program_output: {enabled: true, program: jq .}}}, aggregator: [without jq and curl]}
 - values: {monitoring: {prometheusRule: {enabled: true, runbookUrl: "https://wiki/a"}}}
   PrometheusRule/falco: ["runbook_url: 'https://wiki/a#tiercel"]
+- values: {falcoctl: {config: {artifact: {follow: {refs: ["a/shop-rules:1", "b/shop-rules:1", "b/shop-rules:2"]}}}}}
+  agent: ["artifacts: ['falco-rules:5', 'a/shop-rules:1', 'b/shop-rules:1']"]
+- values: {falco: {rules_file: [/etc/falco/k8s_audit_rules.yaml], load_plugins: [k8saudit], plugins: [{name: k8saudit, open_params: "file:///a.log"}]}}
+  agent: ["artifacts: ['k8saudit-rules:0']", "file: /a.log"]
+- {values: {falcoctl: {artifact: {install: {enabled: false}, follow: {enabled: false}}}}, aggregator: [air-gapped.md]}
+- {values: {falco: {rules_files: [/etc/falco/rules.d]}}, aggregator: [the built-in rules are used]}
+- {values: {falcosidekick: {enabled: true}, falco: {http_output: {url: "https://siem/"}}}, agent: ["url: 'https://siem/'"]}
+- values:
+    mounts:
+      volumes: [{name: a, emptyDir: {}}]
+      volumeMounts: [{name: a, mountPath: /ca}, {name: a, mountPath: /host/run}, {name: of-falco, mountPath: /etc/falco}, {name: a, mountPath: /etc/falco/config.d}]
+    falcoctl: {artifact: {install: {mounts: {volumeMounts: [{name: a, mountPath: /ca, readOnly: true}]}, env: [{name: FALCOCTL_ARTIFACT_INSTALL_REFS, value: a}]}}}
+    extra: {env: [{name: RELEASE, value: "{{ .Release.Name }}"}]}
+  DaemonSet/falco-agent: ["not {mountPath: /ca, name: a}", "{mountPath: /ca, name: a, readOnly: true}", "not /host/run, name: a", not of-falco, "{name: RELEASE, value: falco}"]
+  agent: ["files: [falco_rules.yaml]"]
+  aggregator: [lacks its volume, "config.d]: set `agent.config`", FALCOCTL_ARTIFACT_INSTALL_REFS]
+- {values: {customRules: [], service: {a: b}, imageTag: a}, aggregator: [imageTag, service]}
+- {values: {agnet: {a: b}}, error: ["did you mean agent?"]}
+- {values: {falco: {grpc: {enabled: true, unixSocketPath: ""}}}, agent: [not 5060]}
+- {values: {certs: {existingSecret: a}, falco: {grpc: {enabled: true, bind_address: "0.0.0.0:5061"}}}, agent: ["listen: '[::]:5060'", server.key], aggregator: [the port is 5060]}
+- {values: {falco: {file_output: {enabled: true, filename: /var/log/a}}}, agent: [/var/lib/tiercel/a], aggregator: [no volume has this path]}
+- values: {falcosidekick: {enabled: true, webui: {enabled: false, existingSecret: gone, ingress: {enabled: true, hosts: [{host: a}]}}}}
+  aggregator: [not api_http, "`falcosidekick.webui.enabled` is false"]
+  StatefulSet/falco-aggregator: [not gone]
+- {values: {nodeSelector: {kubernetes.io/arch: arm64}}, error: [images.architectures lacks arm64]}

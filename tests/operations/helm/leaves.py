@@ -48,7 +48,7 @@ def changed(name, value):
 
 
 def effect(objects):
-    """The copy of the values for the init containers is no effect, and neither is its checksum."""
+    """The copy of the values for the pods is no effect, and neither is its checksum."""
     return re.sub("[0-9a-f]{64}", "", str({key: value for key, value in objects.items() if not key.endswith("-falco")}))
 
 

@@ -65,6 +65,38 @@ fn configuration_of_falcosidekick_is_imported() {
 }
 
 #[test]
+fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
+    let scratch = Scratch::new("import").unwrap();
+    let tls = Pki::create(&scratch.join("pki")).unwrap().issue(Role::Aggregator, "aggregator-1").unwrap();
+    let base = serde_json::json!({
+        "node": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
+        "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
+    });
+    let values = format!(
+        "falcosidekick: {{enabled: true, webui: {{user: 'Ops Team:a'}}, config: {{slack: {{webhookurl: {SECRET}}}, \
+         elasticsearch: {{hostport: 'http://a', index: Upper}}, teams: {{webhookurl: 'https://b', minimumpriority: error}}}}}}"
+    );
+    fs::create_dir(scratch.join("variables")).unwrap();
+    scratch.write("base", &base.to_string()).unwrap();
+    scratch.write("values", &values).unwrap();
+    let aggregator = binary("tiercel-aggregator").unwrap();
+    let mut import = Command::new(binary("tiercelctl").unwrap());
+    import.args("config import falco-values values --program=aggregator --variables=variables --base=base".split(' '));
+    import.arg("--output-dir").arg(scratch.path()).arg("--check-with").arg(&aggregator).current_dir(scratch.path());
+    texts(run_bounded(&mut import, LIMIT).unwrap());
+
+    let file = scratch.join("aggregator.yaml");
+    texts(run_bounded(Command::new(aggregator).args(["check", "--config"]).arg(&file), LIMIT).unwrap());
+    let config = fs::read_to_string(file).unwrap();
+    for text in
+        ["slack: this output gets no alerts: expected http", "elasticsearch: this", "api: not used", "receiver: teams"]
+    {
+        assert!(config.contains(text), "{text}: {config}");
+    }
+    assert!(!config.contains(SECRET) && !config.contains("name: slack"), "{config}");
+}
+
+#[test]
 fn configuration_of_alertmanager_is_imported() {
     check("alertmanager", include_str!("alertmanager.yml"));
 }

@@ -33,6 +33,9 @@ imagePullPolicy: {{ $images.pullPolicy }}
 {{- $values := get (last .).Values (first .) }}
 {{- $needs := list (dict "key" "kubernetes.io/os" "operator" "In" "values" (list "linux")) }}
 {{- with (last .).Values.images.architectures }}{{ $needs = append $needs (dict "key" "kubernetes.io/arch" "operator" "In" "values" .) }}{{ end }}
+{{- with get ($values.nodeSelector | default dict) "kubernetes.io/arch" }}
+  {{- if not (has . ((last $).Values.images.architectures | default (list .))) }}{{ fail (printf "no pod would run: images.architectures lacks %s of the nodeSelector" .) }}{{ end }}
+{{- end }}
 {{- range $key, $value := eq (first .) "agent" | ternary (dict "eks.amazonaws.com/compute-type" "fargate" "type" "virtual-kubelet") dict }}
   {{- $needs = append $needs (dict "key" $key "operator" "NotIn" "values" (list $value)) }}
 {{- end }}
@@ -63,19 +66,15 @@ securityContext:
   {{- end }}
 {{- end }}
 
-{{/* The init container that converts Falco's values to the configuration of a component. */}}
+{{/* The command that converts Falco's values to the configuration of a component, and the mounts that it needs. */}}
 {{- define "tiercel.import" -}}
-- name: import
-  {{- include "tiercel.image" . | nindent 2 }}
-  command: [tiercelctl, config, import, falco-values, /etc/tiercel/falco/values.yaml, --program={{ first . }},
-    --variables=/etc/tiercel/falco/variables, --base=/etc/tiercel/config/{{ first . }}.yaml, --output-dir=/run/tiercel]
-  {{- include "tiercel.unprivileged" . | nindent 2 }}
-  resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 128Mi}}
-  volumeMounts:
-    - {name: tiercel-config, mountPath: /etc/tiercel/config, readOnly: true}
-    - {name: tiercel-falco, mountPath: /etc/tiercel/falco/values.yaml, subPath: values.yaml, readOnly: true}
-    - {name: tiercel-variables, mountPath: /etc/tiercel/falco/variables, readOnly: true}
-    - {name: tiercel-imported, mountPath: /run/tiercel}
+tiercelctl config import falco-values /etc/tiercel/falco/values.yaml --program={{ . }} --variables=/etc/tiercel/falco/variables
+{{- "" }} --base=/etc/tiercel/config/{{ . }}.yaml --output-dir=/run/tiercel
+{{- end }}
+{{- define "tiercel.importMounts" -}}
+- {name: tiercel-falco, mountPath: /etc/tiercel/falco/values.yaml, subPath: values.yaml, readOnly: true}
+- {name: tiercel-variables, mountPath: /etc/tiercel/falco/variables, readOnly: true}
+- {name: tiercel-imported, mountPath: /run/tiercel}
 {{- end }}
 
 {{/* A ClusterRole with its binding. The arguments are the name of the service account, the rules, the component and the root. */}}

@@ -14,6 +14,9 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
   {{- $_ := set .Values "ofFalco" $falco }}
   {{- $falco = deepCopy $falco }}
   {{- if eq (toString ($falco.falcosidekick).enabled) "false" }}{{ $_ := unset $falco "falcosidekick" }}{{ end }}
+  {{- if eq (toString (($falco.falcosidekick).webui).enabled) "false" }}{{ $_ := unset $falco.falcosidekick "webui" }}{{ end }}
+  {{- $_ := set .Values "ofSidekick" ($falco.falcosidekick | default dict) }}
+  {{- $_ := set .Values "customRules" (.Values.customRules | default dict) }}
   {{- if $falco.resources }}{{ include "tiercel.completeResources" $falco.resources }}{{ end }}
   {{- range $from, $to := .Files.Get "falco-values.yaml" | fromYaml }}
     {{- $value := $falco }}
@@ -60,7 +63,7 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
 {{- range $name := without (keys $falco) "image" }}
   {{- range $own := last $ }}
     {{- range $at := until (len $own) }}
-      {{- if regexMatch (printf "(?i)^%s.{0,3}%s$" (trunc $at $own) (substr (min (add $at 2) (len $own) | int) -1 $own)) $name }}
+      {{- if regexMatch (printf "(?i)^%s(.{0,2}%s|..%s)$" (trunc $at $own) (substr (add1 $at | int) -1 $own) (substr (min (add $at 2) (len $own) | int) -1 $own)) $name }}
         {{- fail (printf "unknown value %s; did you mean %s?" $name $own) }}
       {{- end }}
     {{- end }}
@@ -77,7 +80,7 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
 {{- end }}
 {{- end }}
 
-{{/* Values for the init container `import` of a component, or nothing. Agents do not get the secrets of falcosidekick. */}}
+{{/* Values that the pods of a component import, or nothing. Agents do not get the secrets of falcosidekick. */}}
 {{- define "tiercel.importedValues" -}}
 {{- $root := last . }}
 {{- with $root.Values.ofFalco }}

@@ -91,7 +91,15 @@ spec:
       securityContext: {runAsUser: 0, seccompProfile: {type: RuntimeDefault}}
       {{- include "tiercel.placement" $agent | nindent 6 }}
       {{- if $imported }}
-      initContainers: {{- include "tiercel.import" $agent | nindent 8 }}
+      initContainers:
+        - name: import
+          {{- include "tiercel.image" $agent | nindent 10 }}
+          command: {{ include "tiercel.import" "agent" | splitList " " | toJson }}
+          {{- include "tiercel.unprivileged" . | nindent 10 }}
+          resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 128Mi}}
+          volumeMounts:
+            - {name: tiercel-config, mountPath: /etc/tiercel/config, readOnly: true}
+            {{- include "tiercel.importMounts" . | nindent 12 }}
       {{- end }}
       containers:
         - name: agent
@@ -100,7 +108,7 @@ spec:
           env:
             - {name: TIERCEL_AGENT__NODE__NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}}
             - {name: HOST_ROOT, value: /host}
-            {{- with .Values.agent.env }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- with .Values.agent.env }}{{ tpl (toYaml .) $ | nindent 12 }}{{ end }}
           {{- with .Values.agent.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}
@@ -139,7 +147,14 @@ spec:
             {{- if $grpc.enabled }}
             - {name: tiercel-socket, mountPath: /run/falco}
             {{- end }}
-            {{- with .Values.agent.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- /* Falco's pod has several containers, other volumes, and lacks some of these mounts. */}}
+            {{- $paths := list "/host/etc" "/host/run" "/sys/fs/cgroup" "/sys/fs/bpf" }}{{ $volumes := list }}
+            {{- range .Values.agent.volumes }}{{ $volumes = append $volumes .name }}{{ end }}
+            {{- range .Values.agent.volumeMounts }}
+            {{- if or (not $imported) (and (has .name $volumes) (not (has .mountPath $paths))) }}{{ $paths = append $paths .mountPath }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
       volumes:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
         # The agent does not wait for the job that creates it.
@@ -220,8 +235,9 @@ rules:
   {{- end }}
 outputs:
   stdout: {enabled: true}
+  {{- $hasNoSocket := and (eq (toString $falco.unixSocketPath) "") (or .Values.certs.existingSecret (.Values.certs.server).crt) }}
   {{- $listen := dig "outputs" "grpc" "listen" "" .Values.agent.config }}
-  {{- if or (hasSuffix ":5060" $listen) (and $falco.enabled (or (eq (toString $falco.unixSocketPath) "") (hasSuffix ":5060" (toString $falco.bind_address)))) }}
+  {{- if or (hasSuffix ":5060" $listen) (and $falco.enabled (or $hasNoSocket (not (hasPrefix "unix:" ($falco.bind_address | default "unix:"))))) }}
   grpc:
     listen: "[::]:5060"
     # The chart of falco-exporter uses it by default, even if it has certificates.

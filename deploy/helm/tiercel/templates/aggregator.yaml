@@ -6,8 +6,7 @@
 {{- $selector := include "tiercel.selector" $aggregator }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $imported := include "tiercel.importedValues" $aggregator }}
-{{- $sidekick := .Values.ofFalco.falcosidekick | default dict }}
-{{- if eq (toString $sidekick.enabled) "false" }}{{ $sidekick = dict }}{{ end }}
+{{- $sidekick := .Values.ofSidekick }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
 {{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
@@ -81,12 +80,6 @@ spec:
         {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
         - {topologyKey: {{ . }}, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ $selector }}}}
         {{- end }}
-      {{- if $imported }}
-      initContainers: {{- include "tiercel.import" $aggregator | nindent 8 }}
-          {{- with .Values.aggregator.env }}
-          env: {{ toJson . }}
-          {{- end }}
-      {{- end }}
       containers:
         - name: aggregator
           {{- include "tiercel.image" $aggregator | nindent 10 }}
@@ -96,6 +89,9 @@ spec:
             # A pod with an empty volume joins the cluster if there is one. The file `joined` has the token until it is a voter.
             - |
               trap exit TERM
+              {{- if $imported }}
+              {{ include "tiercel.import" "aggregator" }} --check-with=tiercel-aggregator
+              {{- end }}
               pod=$TIERCEL_AGGREGATOR__NODE__NAME
               cd /var/lib/tiercel/aggregator
               cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
@@ -146,7 +142,7 @@ spec:
             - {name: tiercel-secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
             {{- if $imported }}
-            - {name: tiercel-imported, mountPath: /run/tiercel, readOnly: true}
+            {{- include "tiercel.importMounts" . | nindent 12 }}
             {{- end }}
             {{- with .Values.aggregator.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:

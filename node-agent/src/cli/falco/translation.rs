@@ -68,6 +68,7 @@ impl FalcoConfig {
         }
         Ok(RulesConfig {
             files,
+            skip_missing: false,
             builtin: false,
             pull: None,
             options: self.settings.load.clone(),
