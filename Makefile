@@ -95,9 +95,11 @@ test-release: ## publish the results of `make release` to a registry on this mac
 	@dev/setup.sh release
 	@dev/packages/test-release.sh
 
-test-kernels: ## run the tests of the agent and the attacks on Debian's kernel in qemu (as root)
-	@dev/setup.sh kernels
-	@dev/kernels/test.sh
+test-kernels: ARCH ?= amd64
+test-kernels: ## run the tests of the agent and the attacks on Debian's kernel for ARCH (amd64, or arm64) in qemu (as root)
+	@[ $(ARCH) = amd64 ] || dev/setup.sh cross
+	@ARCH=$(ARCH) dev/setup.sh kernels
+	@ARCH=$(ARCH) dev/kernels/test.sh
 
 test-pod: ## run the attacks against an agent in a container with the mounts of Falco's DaemonSet (as root)
 	@dev/setup.sh test

@@ -81,6 +81,13 @@ need_packages() {
     need mmdebstrap mmdebstrap
     need depmod kmod
     need mke2fs e2fsprogs
+    need cpio cpio
+  fi
+  if [ "$purpose" = kernels ] && [ "${ARCH:-}" = arm64 ]; then
+    # They run the installation scripts of the guest's packages.
+    need qemu-aarch64-static qemu-user-static
+    need update-binfmts binfmt-support
+    need arch-test arch-test
   fi
   if [ "$purpose" = bench ]; then
     need prometheus-alertmanager prometheus-alertmanager
@@ -259,26 +266,27 @@ need_rust_for_arm64() {
     for package in ./*.deb; do dpkg-deb -x "$package" . && rm "$package"; done
   )
   install -m 755 /dev/stdin "$rust/rustc" <<'END'
-#!/bin/sh
+#!/bin/bash
+# Not dash, which drops variables of Cargo with a hyphen in their names.
 usr=$(dirname "$0")/usr
 LD_LIBRARY_PATH=$usr/lib/x86_64-linux-gnu${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH} exec "$usr/bin/rustc" --sysroot "$usr" "$@"
 END
 }
 
 # Unpacks qemu to .tools/qemu, because its package conflicts with other versions of qemu-utils.
-need_qemu() {
+need_qemu() { # need_qemu PACKAGE PROGRAM
   local qemu=$tools/qemu
-  ! PATH=$PATH:$qemu command -v qemu-system-x86_64 >/dev/null || return 0
+  ! PATH=$PATH:$qemu command -v "$2" >/dev/null || return 0
   say "installing: qemu"
-  rm -rf "$qemu"
+  rm -rf "${qemu:?}/$2.root"
   mkdir -p "$qemu"
-  mmdebstrap --quiet --variant=extract --include=qemu-system-x86 "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$qemu/root"
-  install -m 755 /dev/stdin "$qemu/qemu-system-x86_64" <<'END'
+  mmdebstrap --quiet --variant=extract --include="$1" "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$qemu/$2.root"
+  install -m 755 /dev/stdin "$qemu/$2" <<'END'
 #!/bin/sh
-root=$(dirname "$0")/root libraries=lib/x86_64-linux-gnu
+root=$0.root libraries=lib/x86_64-linux-gnu
 QEMU_MODULE_DIR=$root/usr/$libraries/qemu exec "$(find "$root" -type f -name ld-linux-x86-64.so.2)" \
   --library-path "$root/$libraries:$root/usr/$libraries" \
-  "$root/usr/bin/qemu-system-x86_64" -L "$root/usr/share/qemu" -L "$root/usr/share/seabios" "$@"
+  "$root/usr/bin/${0##*/}" -L "$root/usr/share/qemu" -L "$root/usr/share/seabios" "$@"
 END
 }
 
@@ -345,7 +353,16 @@ case $purpose in
   build) ;;
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
-  kernels) need_qemu ;;
+  kernels)
+    if [ "${ARCH:-}" = arm64 ]; then
+      need_qemu qemu-system-arm qemu-system-aarch64
+      need_arm64_lists
+      # Without systemd, nothing has registered the emulator.
+      arch-test arm64 >/dev/null || as_root update-binfmts --enable qemu-aarch64
+    else
+      need_qemu qemu-system-x86 qemu-system-x86_64
+    fi
+    ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
   packages)
     need_cargo_tool auditable cargo-auditable

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests of the agent and the attacks on other kernels (as root).
 #
-#   dev/kernels/test.sh [DEBIAN-PACKAGE...]      default: the dependency of linux-image-amd64
+#   [ARCH=arm64] dev/kernels/test.sh [DEBIAN-PACKAGE...]      default: the dependency of linux-image-$ARCH
 #
 # TIERCEL_KERNEL_TESTS="files:: other_paths" runs only tests whose names contain one of these words. TIERCEL_BIN_DIR contains
 # the agent; a release build saves time. Each kernel is downloaded with apt-get and booted in qemu without hardware
@@ -10,20 +10,36 @@
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
-readonly work=$PWD/target/kernels
+readonly arch=${ARCH:-amd64}
+readonly work=$PWD/target/kernels/$arch
 readonly memory_mib=3072
 # Programs that the tests execute.
 readonly guest_packages=busybox-static,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
-PATH=$PATH:$PWD/.tools/qemu
+readonly tools=$PWD/.tools
+PATH=$PATH:$tools/qemu
 # Time limit of a virtual machine.
 readonly timeout_seconds=$((3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
 
 say() { printf 'kernels: %s\n' "$*"; }
 fail() { printf 'kernels: %s\n' "$*" >&2; exit 1; }
 
-# Builds the tests and prints the paths of their executables.
+case $arch in
+  amd64) programs=target/debug console=ttyS0 qemu=(qemu-system-x86_64) strip=strip ;;
+  arm64)
+    # The processor of Graviton2 and Ampere Altra. It also runs 32-bit programs.
+    programs=target/aarch64-unknown-linux-gnu/debug console=ttyAMA0 qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
+    strip=aarch64-linux-gnu-strip
+    ;;
+  *) fail "unknown architecture '$arch': expected amd64 or arm64" ;;
+esac
+
+# Runs a command of apt with package lists that include the architecture of the guest.
+with_lists() { if [ "$arch" = arm64 ]; then APT_CONFIG=$tools/apt/config "$@"; else "$@"; fi; }
+
+# Builds the programs and the tests, and prints the paths of the tests.
 test_programs() {
-  cargo test --locked -q --no-run --message-format=json -p tiercel-agent --test kernel --test daemon -p tiercel-tests --test attacks |
+  dev/cross.sh "$arch" cargo build --locked -q --message-format=json-render-diagnostics \
+    -p tiercel-agent -p tiercel-certs -p tiercel-tests --bins --test kernel --test daemon --test attacks |
     jq -r 'select(.executable != null and .target.kind == ["test"]) | .executable'
 }
 
@@ -32,7 +48,7 @@ fetch() { # fetch PACKAGE
   local directory=$work/$1
   if [ ! -e "$directory/boot" ]; then
     mkdir -p "$directory"
-    (cd "$directory" && apt-get download -qq -o APT::Sandbox::User=root "$1" && dpkg-deb -x ./*.deb . && rm ./*.deb)
+    (cd "$directory" && with_lists apt-get download -qq -o APT::Sandbox::User=root "$1:$arch" && dpkg-deb -x ./*.deb . && rm ./*.deb)
   fi
   echo "$directory"
 }
@@ -42,9 +58,9 @@ install_tests() { # install_tests ROOT
   local file official
   test_programs >"$1/test-programs"
   echo "${TIERCEL_KERNEL_TESTS:-}" >"$1/tests"
-  while read -r file; do install -Ds "$file" "$1$file"; done <"$1/test-programs"
-  install -Ds -t "$1$PWD/target/debug" "${TIERCEL_BIN_DIR:-target/debug}"/tiercel-{agent,certs}
-  ln -s "$PWD/target/debug/tiercel-agent" "$1/usr/bin/"
+  while read -r file; do install -Ds --strip-program="$strip" "$file" "$1$file"; done <"$1/test-programs"
+  install -Ds --strip-program="$strip" -t "$1$PWD/$programs" "${TIERCEL_BIN_DIR:-$programs}"/tiercel-{agent,certs}
+  ln -s "$PWD/$programs/tiercel-agent" "$1/usr/bin/"
   mkdir -p "$1$PWD/node-agent" "$1"/{compat,var/lib/tiercel,etc/tiercel}
   cp -r --parents detection/rules dev/demo/demo.tcap "$1$PWD"
   cp -r detection/rules "$1/etc/tiercel/rules.d"
@@ -57,7 +73,8 @@ make_disk() {
   local base=$work/debian root=$work/root
   if [ ! -e "$base" ]; then
     rm -rf "$base.new"
-    mmdebstrap --quiet --variant=minbase --include="$guest_packages" "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$base.new"
+    mmdebstrap --quiet --variant=minbase --architectures="$arch" --include="$guest_packages" \
+      "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$base.new"
     mv "$base.new" "$base"
   fi
   rm -rf "$root" "$work/disk"
@@ -86,14 +103,14 @@ while read -r module; do /busybox insmod "$module"; done </modules
 /busybox mount -t ext4 /dev/vda /disk
 exec /busybox switch_root /disk /init
 END
-  (cd "$root" && find . | ./busybox cpio -o -H newc >"$1/initrd")
+  (cd "$root" && find . | cpio --quiet -o -H newc >"$1/initrd")
 }
 
 # With one thread, because qemu 7.2 can miss that another CPU has changed the code of a tracepoint. The guest then hangs.
 boot() { # boot KERNEL-DIRECTORY INITRD LOG
-  timeout "$timeout_seconds" qemu-system-x86_64 -accel tcg,thread=single -smp 2 -m "$memory_mib" -nographic -no-reboot -nic none \
+  timeout "$timeout_seconds" "${qemu[@]}" -accel tcg,thread=single -smp 2 -m "$memory_mib" -nographic -no-reboot -nic none \
     -drive "file=$work/disk,format=raw,if=virtio,snapshot=on" \
-    -kernel "$(echo "$1"/boot/vmlinuz-*)" -initrd "$2" -append "console=ttyS0 panic=-1 quiet" </dev/null >"$3" 2>&1 ||
+    -kernel "$(echo "$1"/boot/vmlinuz-*)" -initrd "$2" -append "console=$console panic=-1 quiet" </dev/null >"$3" 2>&1 ||
     say "virtual machine did not power off within $timeout_seconds s"
 }
 
@@ -129,10 +146,9 @@ run() { # run PACKAGE
 
 packages=("$@")
 if [ ${#packages[@]} -eq 0 ]; then
-  mapfile -t packages < <(apt-cache depends linux-image-amd64 | awk '/Depends: linux-image/ {print $2}')
+  mapfile -t packages < <(with_lists apt-cache depends "linux-image-$arch:$arch" | awk -F '[: ]+' '/Depends: linux-image/ {print $3}')
 fi
-[ ${#packages[@]} -gt 0 ] || fail "no kernel package found: pass package names, or run on Debian with linux-image-amd64"
-cargo build --locked -q -p tiercel-agent -p tiercel-certs
+[ ${#packages[@]} -gt 0 ] || fail "no kernel package found: pass package names, or run on Debian with linux-image-$arch"
 mkdir -p "$work"
 make_disk
 for package in "${packages[@]}"; do run "$package"; done

@@ -9,7 +9,6 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use procfs::process::Process;
 use procfs::{Current as _, Meminfo};
 
-const PAGE_BYTES: usize = 4096;
 /// A record is built in a per-CPU map, whose values the kernel limits to this size.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
 
@@ -85,7 +84,8 @@ fn cgroup_forbids_swapping() -> bool {
 /// that wraps around can be read in one piece, and counts both copies as resident memory.
 /// Called before the capture is handed to another thread, which could drop the ring buffers meanwhile.
 pub(crate) fn unmap_ring_copies() {
-    unmap(unused_part);
+    let Ok(page_bytes) = usize::try_from(procfs::page_size()) else { return };
+    unmap(|line| unused_part(line, page_bytes));
 }
 
 /// Removes the pages that `select` returns for the lines of /proc/self/maps.
@@ -104,10 +104,11 @@ fn addresses(text: &str) -> Option<Range<usize>> {
 
 /// Returns the addresses that are never read, if the line describes a ring buffer: a page with the position of the
 /// writer, and two copies of the data.
-fn unused_part(line: &str) -> Option<Range<usize>> {
-    let mapping = addresses(line.strip_suffix("anon_inode:bpf-map")?.split_once(" r--s 00001000 ")?.0)?;
-    let data = mapping.start + PAGE_BYTES..mapping.end;
-    let unused = data.start + data.len() / 2 + RECORD_BYTES_MAX..data.end;
+fn unused_part(line: &str, page_bytes: usize) -> Option<Range<usize>> {
+    let mapping =
+        addresses(line.strip_suffix("anon_inode:bpf-map")?.split_once(&format!(" r--s {page_bytes:08x} "))?.0)?;
+    let data = mapping.start + page_bytes..mapping.end;
+    let unused = data.start + data.len() / 2 + RECORD_BYTES_MAX.max(page_bytes)..data.end;
     (data.len().is_power_of_two() && !unused.is_empty()).then_some(unused)
 }
 
@@ -117,9 +118,11 @@ mod tests {
 
     #[test]
     fn only_the_second_copy_of_a_ring_buffer_is_unused() {
-        let of = |mapping, name| unused_part(&format!("{mapping} 00:0f 1049     {name}"));
+        let of = |mapping, name| unused_part(&format!("{mapping} 00:0f 1049     {name}"), 4096);
         assert_eq!(of("100000-301000 r--s 00001000", "anon_inode:bpf-map"), Some(0x20_9000..0x30_1000));
         assert_eq!(of("100000-101000 rw-s 00000000", "anon_inode:bpf-map"), None);
         assert_eq!(of("100000-301000 r--s 00001000", "/usr/lib/locale/locale-archive"), None);
+        let with_large_pages = unused_part("100000-310000 r--s 00010000 00:0f 1049 anon_inode:bpf-map", 0x1_0000);
+        assert_eq!(with_large_pages, Some(0x22_0000..0x31_0000));
     }
 }

@@ -150,7 +150,7 @@ fn benign_accesses_trigger_no_alert() {
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
     );
-    setup.python("call(321, 0, words(), 128); assert call(310, os.getpid(), None, 0, None, 0, 0) == 0");
+    setup.python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
     // Alerts are in order: this one proves that all earlier accesses were processed.
     setup.python("open(f'/proc/{agent}/mem', 'rb')");
     wait_for("the last alert", ALERT_LIMIT, || (!setup.alerts().is_empty()).then_some(())).unwrap();
@@ -287,13 +287,13 @@ fn output_program_has_the_initial_privileges() {
 /// (Python expression that must fail, rule, text in the alert).
 const DENIED: &[(&str, &str, &str)] = &[
     ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
-    ("call(234, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
+    ("call(TGKILL, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
     ("call(424, os.pidfd_open(agent), 15, 0, 0)", SIGNAL, "sent SIGTERM"),
-    ("call(101, 0x4206, agent, 0, 0)", ACCESSED, "attached a debugger"),
+    ("call(PTRACE, 0x4206, agent, 0, 0)", ACCESSED, "attached a debugger"),
     ("open(f'/proc/{agent}/mem', 'rb')", ACCESSED, "a file for debuggers"),
     ("call(438, os.pidfd_open(agent), 2, 0)", ACCESSED, "copied file descriptor"),
-    ("max(call(321, 14, words(id), 128) for id in ids('map_id'))", BPF, "opened BPF map"),
-    ("max(call(321, 30, words(id), 128) for id in ids('link_id'))", BPF, "opened BPF link"),
+    ("max(call(BPF, 14, words(id), 128) for id in ids('map_id'))", BPF, "opened BPF map"),
+    ("max(call(BPF, 30, words(id), 128) for id in ids('link_id'))", BPF, "opened BPF link"),
     ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
     ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
     ("os.link('rule.yaml', 'link')", FILES, "rule.yaml"),

@@ -129,7 +129,7 @@ static __always_inline void read_open(struct call *call, struct io_open *open)
 {
 	call->arguments[0] = BPF_CORE_READ(open, dfd);
 	call->arguments[1] = NAME_TEXT(io_open, open, filename);
-	call->arguments[2] = BPF_CORE_READ(open, how.flags) & ~(u64)O_LARGEFILE;
+	call->arguments[2] = BPF_CORE_READ(open, how.flags) & ~converted_open_flags(O_LARGEFILE);
 	call->arguments[3] = BPF_CORE_READ(open, how.mode);
 	call->submission.resolve = BPF_CORE_READ(open, how.resolve);
 	call->submission.file_slot = BPF_CORE_READ(open, file_slot);

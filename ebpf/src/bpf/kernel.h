@@ -286,6 +286,8 @@ struct css_set {
 };
 
 struct thread_info {
+	unsigned long flags;
+	/* Only on x86-64. */
 	u32 status;
 };
 
@@ -617,6 +619,19 @@ static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
 /* Order of `enum pid_type`, unchanged since 4.19. */
 #define PIDTYPE_PGID 2
 #define PIDTYPE_SID 3
+
+/*
+ * Converts open flags between the values of this architecture and those of x86-64, which records and filters use. On Arm,
+ * O_DIRECTORY and O_NOFOLLOW have changed places with O_DIRECT and O_LARGEFILE.
+ */
+static __always_inline u64 converted_open_flags(u64 flags)
+{
+#if defined(__TARGET_ARCH_arm64)
+	return (flags & ~0740000ULL) | (flags & 0140000) << 2 | (flags & 0600000) >> 2;
+#else
+	return flags;
+#endif
+}
 
 #define AT_FDCWD -100
 #define FMODE_READ 1

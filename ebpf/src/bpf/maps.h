@@ -291,7 +291,7 @@ struct head {
  */
 struct scratch {
 	struct call call;
-	/* A copy of `struct pt_regs` (168 bytes on x86-64), only used if the kernel does not provide its type. */
+	/* A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel does not provide its type. */
 	u64 registers[48];
 	u32 tail_bytes;
 	/* FILE_* flags of the path that was appended last. */

@@ -25,7 +25,7 @@ static __always_inline void fill_open_flags(struct open_record *record, struct s
 	}
 	if (is_ring_request(scratch))
 		record->resolve = scratch->call.submission.resolve;
-	record->flags = how.flags;
+	record->flags = converted_open_flags(how.flags);
 	record->mode = how.mode;
 }
 

@@ -25,7 +25,7 @@ static __always_inline void inherit_scope(u32 child_pid)
 		counter->untracked++;
 }
 
-/* Numbers of the calls that create tasks: native, 32-bit, and as reported. */
+/* Numbers of the calls that create tasks: on x86-64 and as reported, on i386 and 32-bit Arm, and on arm64. */
 #define CLONE 56
 #define FORK 57
 #define VFORK 58
@@ -39,9 +39,9 @@ static __always_inline u16 reported_fork(u32 number, bool compat)
 {
 	if (number == CLONE3)
 		return CLONE3;
-#if defined(__TARGET_ARCH_x86)
 	if (compat)
 		return number == COMPAT_FORK ? FORK : number == COMPAT_CLONE ? CLONE : number == COMPAT_VFORK ? VFORK : 0;
+#if defined(__TARGET_ARCH_x86)
 	return number == CLONE || number == FORK || number == VFORK ? number : 0;
 #else
 	return number == ARM64_CLONE ? CLONE : 0;

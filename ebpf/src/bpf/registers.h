@@ -51,27 +51,54 @@ static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs
 
 #elif defined(__TARGET_ARCH_arm64)
 
-static __always_inline u32 call_number(struct pt_regs *regs)
-{
-	return regs->syscallno;
-}
+/* Bit of thread_info.flags: the program is a 32-bit one. */
+#define TIF_32BIT (1 << 22)
+/* The rows from here on are for calls that only 32-bit programs have. */
+#define FIRST_ROW_OF_ABSENT 512
+#define ARM64_EXECVE 221
+#define ARM64_EXECVEAT 281
+#define ARM_SEND 289
+#define ARM_RECV 291
 
-/* 32-bit programs on arm64 are not captured. */
 static __always_inline bool is_compat(void)
 {
-	return false;
+	if (TASK_IS_TYPED)
+		return bpf_get_current_task_btf()->thread_info.flags & TIF_32BIT;
+	return BPF_CORE_READ(current_task(), thread_info.flags) & TIF_32BIT;
 }
 
+static __always_inline u32 call_number(struct pt_regs *regs)
+{
+	u32 number = regs->syscallno;
+
+	/*
+	 * An exec that starts a 32-bit program ends with its 64-bit number, which then means another call. It has cleared
+	 * r7, in which a 32-bit program passes the number.
+	 */
+	if ((number == ARM64_EXECVE || number == ARM64_EXECVEAT) && !regs->regs[7] && is_compat())
+		return -1;
+	return number < FIRST_ROW_OF_ABSENT ? number : -1;
+}
+
+/* The result replaces x0. */
 static __always_inline void read_native_arguments(u64 *out, struct pt_regs *regs)
 {
 	out[0] = regs->orig_x0;
-	for (int i = 1; i < 6; i++)
-		out[i] = regs->regs[i];
+	out[1] = regs->regs[1];
+	out[2] = regs->regs[2];
+	out[3] = regs->regs[3];
+	out[4] = regs->regs[4];
+	out[5] = regs->regs[5];
 }
 
 static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs)
 {
 	read_native_arguments(out, regs);
+	for (int i = 0; i < 6; i++)
+		out[i] = (u32)out[i];
+	/* They are recorded as sendto and recvfrom without an address. */
+	if (regs->syscallno == ARM_SEND || regs->syscallno == ARM_RECV)
+		out[4] = out[5] = 0;
 }
 
 #endif

@@ -297,11 +297,13 @@ static __always_inline enum watched_call compat_call(u32 number)
 	switch (number) {
 	case 5: /* open */
 	case 8: /* creat */
-	case 295: /* openat */
 	case NUMBER_OPENAT2:
 		return CALL_OPEN;
 	case 26:
 		return CALL_TRACE;
+#if defined(__TARGET_ARCH_x86)
+	case 295: /* openat */
+		return CALL_OPEN;
 	case 347:
 		return CALL_READ_MEMORY;
 	case 348:
@@ -310,6 +312,18 @@ static __always_inline enum watched_call compat_call(u32 number)
 		return CALL_BPF;
 	case 340: /* prlimit64 */
 		return CALL_LIMIT;
+#elif defined(__TARGET_ARCH_arm64)
+	case 322: /* openat */
+		return CALL_OPEN;
+	case 376:
+		return CALL_READ_MEMORY;
+	case 377:
+		return CALL_WRITE_MEMORY;
+	case 386:
+		return CALL_BPF;
+	case 369: /* prlimit64 */
+		return CALL_LIMIT;
+#endif
 	case NUMBER_PIDFD_GETFD:
 		return CALL_TAKE_DESCRIPTOR;
 	default:

@@ -77,6 +77,7 @@ static __always_inline u32 word_of_bits(struct scratch *scratch, s8 position)
 
 	if (scratch->call.plan.handler != HANDLER_OPEN)
 		return flags;
+	flags = converted_open_flags(flags);
 	word = (flags & ~(ACCESS_BITS | BIT_NO_DIRECTORY)) | 1U << (flags & O_ACCMODE);
 	/* After a failed open the type of the file is unknown. */
 	return scratch->call.result < 0 || !(flags & O_DIRECTORY) ? word | BIT_NO_DIRECTORY : word;

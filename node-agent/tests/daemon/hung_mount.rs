@@ -39,7 +39,7 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     }
     let (folder, mounts) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(folder.path().join("rules.d")).unwrap();
-    let calls = "evt.type in (openat, fchmodat, fchownat, renameat2, linkat, symlinkat, mknodat, mkdir, rmdir, unlinkat, execve)";
+    let calls = "evt.type in (openat, fchmodat, fchownat, renameat2, linkat, symlinkat, mknodat, mkdir, mkdirat, rmdir, unlinkat, execve)";
     let output = "%fs.path.name %fs.path.written %fs.path.removed %fd.name %proc.cwd %user.name %proc.fdopencount";
     fs::write(folder.path().join("rules.d/z.yaml"), rule("Call", calls, output)).unwrap();
     let mut shell = Command::new("unshare");

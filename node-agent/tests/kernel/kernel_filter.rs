@@ -25,6 +25,7 @@ use tiercel_alert::Alert;
 use tiercel_detection::{LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
 
 use crate::harness::{Workload, drain_until, skip};
+use crate::numbers::{self, native_name};
 use crate::scope::Cgroup;
 use crate::workload::{AT_FDCWD, at, call, text};
 
@@ -106,7 +107,7 @@ fn open_all(names: &[PathBuf]) {
         for flags in FLAGS.map(|flags| (flags | libc::O_NOCTTY | libc::O_NONBLOCK) as usize) {
             for fd in [
                 call(libc::SYS_openat, &[AT_FDCWD, at(&name), flags, 0o600]),
-                call(libc::SYS_open, &[at(&name), flags, 0]),
+                call(numbers::SYS_open, &[at(&name), flags, 0]),
             ] {
                 close(fd);
             }
@@ -128,7 +129,7 @@ fn use_sockets(directory: &Path) {
     let (server, _) = listener.accept().unwrap();
     call(libc::SYS_sendto, &[server.as_raw_fd() as usize, b"x".as_ptr() as usize, 1, 0, 0, 0]);
     for fd in [50, 51] {
-        call(libc::SYS_dup2, &[client.as_raw_fd() as usize, fd]);
+        call(numbers::SYS_dup2, &[client.as_raw_fd() as usize, fd]);
         close(fd as i64);
     }
     close(call(libc::SYS_dup, &[client.as_raw_fd() as usize]));
@@ -173,7 +174,7 @@ fn use_numbers(directory: &Path) {
     }
     call(libc::SYS_kill, &[0x7fff_fff0, 0]);
     call(libc::SYS_unshare, &[0]);
-    call(libc::SYS_rename, &[at(&text(directory.join("absent"))), at(&text("/etc/absent"))]);
+    call(numbers::SYS_rename, &[at(&text(directory.join("absent"))), at(&text("/etc/absent"))]);
 }
 
 /// Names in random trees. One is too long to be stored within a dentry.
@@ -412,7 +413,10 @@ fn sockets_with_other_ports_are_filtered() {
 #[test]
 fn duplicated_sockets_keep_the_name_of_their_connection() {
     let Some(workload) = Workload::start(SCENARIO) else { return };
-    let conditions = [format!("evt.type = connect and fd.sport = {DISCARD}"), "evt.type = dup2 and fd.num = 50".into()];
+    let conditions = [
+        format!("evt.type = connect and fd.sport = {DISCARD}"),
+        format!("evt.type = {} and fd.num = 50", native_name("dup2")),
+    ];
     let rules = vec![RuleFile { name: "duplicates.yaml".to_owned(), text: rules_of(&conditions) }];
     // With ports that the kernel has chosen, only the connection tells the client from the server.
     let (count, _) = compare("duplicated sockets", workload, std::iter::repeat_n(rules, 10));
@@ -519,8 +523,8 @@ fn condition() -> impl Strategy<Value = String> {
         "evt.type in (connect, accept4, socket, sendto)",
         "evt.type in (connect, bind, listen, accept4)",
         "evt.type in (sendto, sendmsg)",
-        "evt.type in (dup, dup2)",
-        "evt.type in (ptrace, bpf, kill, rename)",
+        "evt.type in (dup, dup2, dup3)",
+        "evt.type in (ptrace, bpf, kill, rename, renameat)",
     ]);
     let tests = check().prop_recursive(2, 6, 3, |inner| {
         prop_oneof![

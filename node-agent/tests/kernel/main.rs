@@ -15,6 +15,7 @@ mod fork_storm;
 mod harness;
 mod hooks;
 mod kernel_filter;
+mod numbers;
 mod on_demand;
 mod process_table;
 mod resync;

@@ -14,11 +14,14 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 use crate::harness::{DIRECTORY, SCENARIO, TIMEOUT};
+use crate::numbers;
 
 /// Makes a system call without a wrapper of libc, which might choose another one.
 pub(crate) fn call(number: i64, arguments: &[usize]) -> i64 {
     let mut six = [0usize; 6];
     six[..arguments.len()].copy_from_slice(arguments);
+    #[cfg(target_arch = "aarch64")]
+    let (number, six) = numbers::replaced(number, six);
     // SAFETY: each pointer among the arguments is null, deliberately invalid, or refers to a live buffer of sufficient
     // size.
     unsafe { libc::syscall(number, six[0], six[1], six[2], six[3], six[4], six[5]) }
@@ -47,7 +50,9 @@ fn run() {
         "exec with long arguments" => exec_with_long_arguments(),
         "open" => open(&directory),
         "open in a private mount namespace" => open_in_private_mounts(&directory),
+        #[cfg(target_arch = "x86_64")]
         "open through int 0x80" => open_through_compat(&directory),
+        "open with flags" => open_with_flags(&directory),
         "network" => network(&directory),
         "many messages" => many_messages(&directory),
         "slow connections" => slow_connections(&directory),
@@ -194,7 +199,7 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
 
 /// Waits until a process blocks in a system call that waits for input or for a child.
 fn wait_until_idle(pid: u32) {
-    use libc::{SYS_poll, SYS_read, SYS_rt_sigsuspend, SYS_sendfile, SYS_splice, SYS_wait4};
+    use numbers::{SYS_poll, SYS_read, SYS_rt_sigsuspend, SYS_sendfile, SYS_splice, SYS_wait4};
     let waits = [SYS_read, SYS_poll, SYS_sendfile, SYS_splice, SYS_wait4, SYS_rt_sigsuspend];
     let is_idle = || {
         let call = fs::read_to_string(format!("/proc/{pid}/syscall")).unwrap();
@@ -268,15 +273,23 @@ fn open(directory: &Path) {
     call(libc::SYS_openat, &[sub.as_raw_fd() as usize, at(&relative), 0]);
     let how = [u64::from(libc::O_CLOEXEC as u32), 0, libc::RESOLVE_NO_SYMLINKS];
     call(libc::SYS_openat2, &[AT_FDCWD, at(&text(directory.join("symlink"))), how.as_ptr() as usize, 24]);
-    call(libc::SYS_open, &[at(&text(&secret)), libc::O_RDWR as usize, 0]);
-    call(libc::SYS_creat, &[at(&text(directory.join("created"))), 0o600]);
+    call(numbers::SYS_open, &[at(&text(&secret)), libc::O_RDWR as usize, 0]);
+    call(numbers::SYS_creat, &[at(&text(directory.join("created"))), 0o600]);
     open_by_handle(&directory.join("created"));
     let gone = directory.join("gone");
     let file = fs::File::create(&gone).unwrap();
     fs::remove_file(&gone).unwrap();
-    call(libc::SYS_dup2, &[file.as_raw_fd() as usize, 50]);
+    call(numbers::SYS_dup2, &[file.as_raw_fd() as usize, 50]);
     fs::File::open("/proc/self/fd/50").unwrap();
     open_deep(directory);
+}
+
+/// Uses the flags whose values depend on the architecture.
+fn open_with_flags(directory: &Path) {
+    let large_file = if cfg!(target_arch = "aarch64") { 0o400_000 } else { 0o100_000 };
+    for flags in [libc::O_DIRECT, large_file, libc::O_DIRECTORY, libc::O_NOFOLLOW, libc::O_TMPFILE] {
+        call(libc::SYS_openat, &[AT_FDCWD, at(&text(directory.join("absent"))), usize::try_from(flags).unwrap()]);
+    }
 }
 
 fn open_by_handle(path: &Path) {
@@ -452,7 +465,7 @@ fn slow_connections(directory: &Path) {
         scope.spawn(|| {
             thread::sleep(CONNECT_WAIT);
             call(libc::SYS_dup, &[swapped]);
-            call(libc::SYS_dup2, &[harmless.as_raw_fd() as usize, swapped]);
+            call(numbers::SYS_dup2, &[harmless.as_raw_fd() as usize, swapped]);
             server.accept().unwrap();
         });
         assert_eq!(connect(swapped), 0);
@@ -509,32 +522,32 @@ fn paths(directory: &Path) {
     let dir = fs::File::open(directory).unwrap();
     let fd = dir.as_raw_fd() as usize;
     let [a, b, c, d] = ["a", "b", "c", "d"].map(text);
-    call(libc::SYS_mkdir, &[at(&a), 0o755]);
+    call(numbers::SYS_mkdir, &[at(&a), 0o755]);
     call(libc::SYS_mkdirat, &[fd, at(&b), 0o700]);
-    call(libc::SYS_rmdir, &[at(&a)]);
-    call(libc::SYS_rmdir, &[at(&a)]);
-    call(libc::SYS_rename, &[at(&b), at(&a)]);
+    call(numbers::SYS_rmdir, &[at(&a)]);
+    call(numbers::SYS_rmdir, &[at(&a)]);
+    call(numbers::SYS_rename, &[at(&b), at(&a)]);
     call(libc::SYS_renameat, &[AT_FDCWD, at(&a), fd, at(&b)]);
     call(libc::SYS_renameat2, &[fd, at(&b), AT_FDCWD, at(&a), 1]);
-    call(libc::SYS_mknod, &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0]);
-    call(libc::SYS_link, &[at(&c), at(&d)]);
-    call(libc::SYS_unlink, &[at(&d)]);
+    call(numbers::SYS_mknod, &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0]);
+    call(numbers::SYS_link, &[at(&c), at(&d)]);
+    call(numbers::SYS_unlink, &[at(&d)]);
     call(libc::SYS_linkat, &[fd, at(&c), AT_FDCWD, at(&d), 0]);
     call(libc::SYS_unlinkat, &[fd, at(&d), 0]);
-    call(libc::SYS_symlink, &[at(&text("/absent/target")), at(&d)]);
+    call(numbers::SYS_symlink, &[at(&text("/absent/target")), at(&d)]);
     call(libc::SYS_symlinkat, &[at(&text("../up")), fd, at(&b)]);
     call(libc::SYS_mknodat, &[fd, at(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0]);
-    call(libc::SYS_chmod, &[at(&c), 0o4755]);
+    call(numbers::SYS_chmod, &[at(&c), 0o4755]);
     call(libc::SYS_fchmod, &[fd, 0o755]);
     call(libc::SYS_fchmodat, &[fd, at(&c), 0o600]);
-    call(libc::SYS_fchmodat2, &[AT_FDCWD, at(&c), 0o644, 0]);
-    call(libc::SYS_chown, &[at(&c), 1, 2]);
+    call(numbers::SYS_fchmodat2, &[AT_FDCWD, at(&c), 0o644, 0]);
+    call(numbers::SYS_chown, &[at(&c), 1, 2]);
     call(libc::SYS_fchown, &[fd, 0, 0]);
-    call(libc::SYS_lchown, &[at(&d), 3, 4]);
+    call(numbers::SYS_lchown, &[at(&d), 3, 4]);
     call(libc::SYS_fchownat, &[fd, at(&c), 0, 0, 0]);
     call(libc::SYS_truncate, &[at(&c), 0]);
     call(libc::SYS_ftruncate, &[fd, 0]);
-    call(libc::SYS_unlink, &[1]);
+    call(numbers::SYS_unlink, &[1]);
 }
 
 fn mounts(directory: &Path) {
@@ -607,12 +620,12 @@ fn descriptors(directory: &Path) {
     let file = fs::File::create(directory.join("file")).unwrap();
     let fd = file.as_raw_fd() as usize;
     call(libc::SYS_dup, &[fd]);
-    call(libc::SYS_dup2, &[fd, 100]);
+    call(numbers::SYS_dup2, &[fd, 100]);
     call(libc::SYS_dup3, &[fd, 101, libc::O_CLOEXEC as usize]);
     call(libc::SYS_fcntl, &[fd, libc::F_DUPFD_CLOEXEC as usize, 102]);
     call(libc::SYS_fcntl, &[fd, libc::F_GETFD as usize]);
     let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
-    call(libc::SYS_dup2, &[listener.as_raw_fd() as usize, 0]);
+    call(numbers::SYS_dup2, &[listener.as_raw_fd() as usize, 0]);
     call(libc::SYS_dup, &[9999]);
     fs::write(directory.join("port"), listener.local_addr().unwrap().port().to_string()).unwrap();
 }

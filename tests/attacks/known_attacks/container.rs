@@ -69,7 +69,8 @@ pub(crate) const ATTACKS: &[AttackStep] = &[
     step(
         "userfaultfd",
         "Unprivileged Delegation of Page Faults Handling to a Userspace Process",
-        "setpriv --reuid 1 --clear-groups python3 -c 'import ctypes; ctypes.CDLL(None).syscall(323, 1)'",
+        "setpriv --reuid 1 --clear-groups python3 -c \
+         \"import ctypes, os; ctypes.CDLL(None).syscall(282 if 'aarch64' in os.uname() else 323, 1)\"",
     ),
     step("write-bin", "Write below binary dir", "touch /bin/own-file"),
     step("write-etc", "Write below etc", "touch /etc/own-file"),

@@ -51,11 +51,7 @@ pub(crate) const ATTACKS: &[AttackStep] = &[
     step("network-tool", "Launch Suspicious Network Tool on Host", "named true nmap -sn 203.0.113.9/32"),
     step("write-bashrc", "Modify Shell Configuration File", "echo x | tee $T/.bashrc > /dev/null"),
     step("read-bashrc", "Read Shell Configuration File", "touch $T/.bashrc; cat $T/.bashrc"),
-    step(
-        "setuid",
-        "Non sudo setuid",
-        "python3 -c \"import ctypes, os; os.setuid(1); ctypes.CDLL(None).syscall(105, 0)\"",
-    ),
+    step("setuid", "Non sudo setuid", "python3 -c \"import ctypes, os; os.setuid(1); ctypes.CDLL(None).setuid(0)\""),
     step(
         "glibc-tunables",
         "Potential Local Privilege Escalation via Environment Variables Misuse",

@@ -23,6 +23,7 @@ const PRELUDE: &str = r"
 import ctypes, os, re, sys
 agent = int(sys.argv[1])
 libc = ctypes.CDLL(None, use_errno=True)
+PTRACE, TGKILL, READ_MEMORY, BPF = (117, 131, 270, 280) if os.uname().machine == 'aarch64' else (101, 234, 310, 321)
 def call(*arguments):
     return libc.syscall(*[ctypes.c_long(it) if isinstance(it, int) else it for it in arguments])
 def info(fd):
@@ -37,7 +38,7 @@ def read_memory():
     start = int(open(f'/proc/{agent}/maps').readline().split('-')[0], 16)
     buffer = ctypes.create_string_buffer(4)
     local = (ctypes.c_uint64 * 2)(ctypes.addressof(buffer), 4)
-    assert call(310, agent, local, 1, (ctypes.c_uint64 * 2)(start, 4), 1, 0) == 4
+    assert call(READ_MEMORY, agent, local, 1, (ctypes.c_uint64 * 2)(start, 4), 1, 0) == 4
 def flood(processes, times, noise, attack):
     # The agent is stopped meanwhile, so that the ring buffer fills on a machine of any speed.
     os.kill(agent, 19)
@@ -51,7 +52,7 @@ def flood(processes, times, noise, attack):
     finally:
         os.kill(agent, 18)
 def open_map(id=ids('map_id')[0]):
-    os.close(call(321, 14, words(id), 128))
+    os.close(call(BPF, 14, words(id), 128))
 ";
 
 /// (description, Python program, rule, priority, text in the alert).
@@ -60,7 +61,7 @@ const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
     (
         "ptrace of a thread",
         // A thread may have exited since it was listed.
-        "assert any(call(101, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
+        "assert any(call(PTRACE, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
         ACCESSED,
         "Critical",
         "attached a debugger to the agent",
@@ -82,7 +83,7 @@ const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
     ),
     (
         "list of programs",
-        "for id in ids('prog_id'): assert call(321, 13, words(id), 128) >= 0",
+        "for id in ids('prog_id'): assert call(BPF, 13, words(id), 128) >= 0",
         BPF,
         "Warning",
         "opened BPF program",
@@ -91,10 +92,10 @@ const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
         "change of a map",
         r"
 for id in ids('map_id'):
-    fd = call(321, 14, words(id), 128)
+    fd = call(BPF, 14, words(id), 128)
     key, value = ctypes.create_string_buffer(64), ctypes.create_string_buffer(65536)
     request = (ctypes.c_uint64 * 16)(fd, ctypes.addressof(key), ctypes.addressof(value), 1 << 40)
-    call(321, 2, request, 128)",
+    call(BPF, 2, request, 128)",
         BPF,
         "Critical",
         "updated BPF map",
@@ -115,7 +116,7 @@ for id in ids('map_id'):
     ),
     (
         "read in a flood of failed calls",
-        "flood(50, 30, lambda: call(310, agent, 1, 1, 1, 1, 0), read_memory)",
+        "flood(50, 30, lambda: call(READ_MEMORY, agent, 1, 1, 1, 1, 0), read_memory)",
         ACCESSED,
         "Critical",
         "read the memory",

@@ -15,7 +15,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "module",
         "Kernel module loaded from a container",
-        "python3 -c \"import ctypes; ctypes.CDLL(None).syscall(313, -1, b'', 0)\"",
+        "python3 -c \"import ctypes, os; ctypes.CDLL(None).syscall(273 if 'aarch64' in os.uname() else 313, -1, b'', 0)\"",
     ),
     step("mount", "File system mounted in a container", "mkdir $T/m; mount -t tmpfs none $T/m"),
     step(
@@ -27,9 +27,10 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "handle",
         "File opened by handle in a container",
-        "python3 -c \"import ctypes, os, struct; call = ctypes.CDLL(None).syscall\n\
-         h = ctypes.create_string_buffer(struct.pack('ii', 128, 0) + bytes(128)); call(303, -100, b'/dev', h, h, 0)\n\
-         call(304, os.open('/dev', 0), h, 0)\"",
+        "python3 -c \"import ctypes, os, struct; libc = ctypes.CDLL(None)\n\
+         h = ctypes.create_string_buffer(struct.pack('ii', 128, 0) + bytes(128))\n\
+         libc.name_to_handle_at(-100, b'/dev', h, h, 0)\n\
+         libc.open_by_handle_at(os.open('/dev', 0), h, 0)\"",
     ),
     step(
         "dropped",

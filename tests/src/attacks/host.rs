@@ -133,7 +133,8 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "userfaultfd",
         "Page faults handled by an unprivileged program",
-        "setpriv --reuid nobody --clear-groups python3 -c \"import ctypes; ctypes.CDLL(None).syscall(323, 1)\"",
+        "setpriv --reuid nobody --clear-groups python3 -c \
+         \"import ctypes, os; ctypes.CDLL(None).syscall(282 if 'aarch64' in os.uname() else 323, 1)\"",
     ),
     step(
         "io-uring",

@@ -5,6 +5,8 @@ REMOTE = ('203.0.113.9', 4711)
 AT_FDCWD = -100
 TIMEOUT_SECONDS = 10 * int(os.environ.get('TIERCEL_TEST_SLOWDOWN', 1))
 libc = ctypes.CDLL(None, use_errno=True)
+IS_ARM64 = os.uname().machine == 'aarch64'
+UNSHARE, MOUNT, LINKAT, RENAMEAT2, FANOTIFY_INIT = (97, 40, 37, 276, 262) if IS_ARM64 else (272, 165, 265, 316, 300)
 
 
 def call(*arguments):
@@ -36,7 +38,7 @@ def open_silently(path, flags=0):
 
 def remote(script):
     """Runs a script in a private network, in which $HOST:$PORT sends `exit` to the first client."""
-    call(272, 0x40000000)  # unshare(CLONE_NEWNET)
+    call(UNSHARE, 0x40000000)  # CLONE_NEWNET
     os.system(f'ip addr add {REMOTE[0]}/32 dev lo; ip link set lo up')
     server = socket.create_server(REMOTE)
     if not os.fork():
@@ -96,21 +98,22 @@ def link_unnamed(path):
         # Overlays have no O_TMPFILE before Linux 6.10.
         if error.errno != errno.EOPNOTSUPP:
             raise
-        call(165, b'none', os.path.dirname(path).encode(), b'tmpfs', 0, None)  # mount
+        call(MOUNT, b'none', os.path.dirname(path).encode(), b'tmpfs', 0, None)
         fd = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_WRONLY)
-    call(265, fd, b'', AT_FDCWD, path.encode(), 0x1000)  # linkat with AT_EMPTY_PATH
+    call(LINKAT, fd, b'', AT_FDCWD, path.encode(), 0x1000)  # AT_EMPTY_PATH
 
 
 def exchange(first, second):
-    call(316, AT_FDCWD, first.encode(), AT_FDCWD, second.encode(), 2)  # renameat2 with RENAME_EXCHANGE
+    call(RENAMEAT2, AT_FDCWD, first.encode(), AT_FDCWD, second.encode(), 2)  # RENAME_EXCHANGE
 
 
 def creat(path):
-    call(85, path.encode(), 0o755)
+    """arm64 has no such system call; its C library uses openat."""
+    assert (libc.creat(path.encode(), 0o755) if IS_ARM64 else call(85, path.encode(), 0o755)) >= 0
 
 
 def fanotify():
-    call(300, 0, 0)
+    call(FANOTIFY_INIT, 0, 0)
 
 
 def program_in(fd):
@@ -121,7 +124,8 @@ def program_in(fd):
 
 
 def load_memfd():
-    os.execl('/lib64/ld-linux-x86-64.so.2', 'x', program_in(os.memfd_create('x')))
+    loader = '/lib/ld-linux-aarch64.so.1' if IS_ARM64 else '/lib64/ld-linux-x86-64.so.2'
+    os.execl(loader, 'x', program_in(os.memfd_create('x')))
 
 
 def run_unnamed():

@@ -1,5 +1,5 @@
 //! Flags and enumerations: Falco's tables of names, and the conversion of Linux (x86-64) values to Falco's portable
-//! ones.
+//! ones. The BPF programs report these values on arm64 too.
 
 mod tables;
 

@@ -41,7 +41,7 @@ pub(crate) enum EnforcementError {
     Container,
     #[error("failed to read the BTF of the kernel: {0}")]
     Btf(#[from] BtfError),
-    #[error("the kernel rejected the LSM hook {hook}: {reason}; check that it was built with CONFIG_BPF_LSM=y")]
+    #[error("the kernel rejected the LSM hook {hook}: {reason}; it needs CONFIG_BPF_LSM=y, and Linux 6.4 on arm64")]
     Attach { hook: &'static str, reason: String },
     #[error("BPF LSM is not active; add `bpf` to the kernel parameter `lsm` (see /sys/kernel/security/lsm)")]
     Inactive,

@@ -17,9 +17,6 @@ const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// Returns an error if the BPF programs cannot work on this host.
 pub(super) fn check() -> Result<(), OpenError> {
-    if cfg!(not(target_arch = "x86_64")) {
-        return Err(OpenError::Architecture(std::env::consts::ARCH));
-    }
     let release = uname().map(|name| name.release().to_string_lossy().into_owned()).unwrap_or_default();
     if kernel_version(&release).is_some_and(|version| version < KERNEL_MIN) {
         return Err(OpenError::KernelTooOld(release));

@@ -112,9 +112,6 @@ impl Default for KernelOptions {
 /// [`KernelSource::open`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The system call numbers are those of x86-64.
-    #[error("failed to start capture: architecture {0} is not supported, only x86_64 is")]
-    Architecture(&'static str),
     /// The kernel lacks ring buffers or CLOCK_BOOTTIME for BPF programs.
     #[error("failed to start capture: kernel {0} is too old; update it to 5.8 or later")]
     KernelTooOld(String),

@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use crate::harness::outputs_of_script;
+use crate::numbers::native_name;
 
 /// Runs a script with a connection as descriptor 5.
 #[track_caller]
@@ -42,7 +43,7 @@ fn short_commands_have_the_types_of_inherited_descriptors() {
 fn duplications_do_not_see_later_ones() {
     check(
         "exec <&5 >&5 2>&5",
-        "evt.type = dup2 and evt.rawres in (0, 1, 2)",
+        &format!("evt.type = {} and evt.rawres in (0, 1, 2)", native_name("dup2")),
         "%fd.types[0] %fd.types[1] %fd.types[2] %fd.types",
         &["(ipv4) (file) (file) (ipv4,file)", "(ipv4) (ipv4) (file) (ipv4,file)", "(ipv4) (ipv4) (ipv4) (ipv4)"],
     );

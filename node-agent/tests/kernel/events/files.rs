@@ -3,9 +3,10 @@
 use std::os::unix::fs::MetadataExt;
 
 use expect_test::{Expect, expect};
-use tiercel_agent::capture::kernel_event::{Entry, KernelEventData, Open};
+use tiercel_agent::capture::kernel_event::Open;
 
 use crate::harness::{Captured, call_name, capture};
+use crate::numbers::check_calls;
 
 /// Formats an open: system call, path as given, directory of a relative path, and the opened file or the error.
 fn line(captured: &Captured, open: &Open) -> String {
@@ -37,7 +38,7 @@ fn lines(captured: &Captured) -> Vec<String> {
 fn check(captured: &Captured, expected: Expect) {
     let mut text = lines(captured).join("\n");
     text.push('\n');
-    expected.assert_eq(&text.replace(&format!("/proc/{}/", captured.pid), "/proc/$PID/"));
+    check_calls(&expected, &text.replace(&format!("/proc/{}/", captured.pid), "/proc/$PID/"));
 }
 
 #[test]
@@ -70,6 +71,14 @@ fn opens_report_the_given_and_the_resolved_path() {
         assert_eq!((file.device, file.inode, file.links), (secret.dev(), secret.ino(), 2), "{}", open.given);
         assert_eq!(file.mode, secret.mode());
     }
+}
+
+#[test]
+fn open_flags_have_the_values_of_x86_64_on_every_architecture() {
+    let Some(captured) = capture("open with flags") else { return };
+    let opens = captured.opens().filter(|(_, open)| open.given.ends_with("/absent"));
+    let flags: Vec<u32> = opens.map(|(_, open)| open.flags).collect();
+    assert_eq!(flags, [0o40_000, 0o100_000, 0o200_000, 0o400_000, 0o20_200_000]);
 }
 
 #[test]
@@ -108,6 +117,8 @@ fn paths_across_mounts_are_resolved() {
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn compat_syscalls_are_translated() {
+    use tiercel_agent::capture::kernel_event::{Entry, KernelEventData};
+
     let Some(captured) = capture("open through int 0x80") else { return };
     let compat: Vec<_> = captured.events.iter().filter(|event| event.entry == Entry::Compat).collect();
     assert_eq!(compat.len(), 2);

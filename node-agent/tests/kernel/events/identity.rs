@@ -4,6 +4,7 @@ use expect_test::expect;
 use tiercel_agent::capture::kernel_event::{Address, KernelEventData, Scalar};
 
 use crate::harness::{Captured, call_name, capture};
+use crate::numbers::check_calls;
 
 fn scalars(captured: &Captured) -> Vec<&Scalar> {
     let mut found = Vec::new();
@@ -116,13 +117,13 @@ fn duplicated_descriptors_report_their_file_or_socket() {
             if dup.result < 0 { dup.result } else { dup.result.max(99) }
         );
     }
-    expect![[r#"
+    let expected = expect![[r#"
         dup = 99 $D/file
         dup2 = 100 $D/file
         dup3 = 101 $D/file
         fcntl = 102 $D/file
         dup2 = 99 127.0.0.1:port state 10
         dup = -9 (None, None)
-    "#]]
-    .assert_eq(&text);
+    "#]];
+    check_calls(&expected, &text);
 }

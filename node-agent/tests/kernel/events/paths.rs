@@ -4,6 +4,7 @@ use expect_test::{Expect, expect};
 use tiercel_agent::capture::kernel_event::{PathCall, UserPath};
 
 use crate::harness::{Captured, call_name, capture};
+use crate::numbers::{check_calls, native_name};
 
 /// Result of a system call that the kernel does not implement.
 const UNKNOWN_CALL: i64 = -(libc::ENOSYS as i64);
@@ -40,7 +41,7 @@ fn line(captured: &Captured, call: &PathCall) -> String {
 fn check(captured: &Captured, expected: Expect) {
     let lines =
         captured.paths().map(|call| line(captured, call)).filter(|line| line.contains("$D") || line.contains(':'));
-    expected.assert_eq(&lines.map(|line| line + "\n").collect::<String>());
+    check_calls(&expected, &lines.map(|line| line + "\n").collect::<String>());
 }
 
 #[test]
@@ -78,8 +79,8 @@ fn relative_paths_are_reported_with_their_directory() {
             unlink = -14: $D+
         "#]],
     );
-    let chmod = captured.paths().find(|call| call_name(call.syscall) == "chmod").unwrap();
-    assert_eq!(chmod.arguments[1], 0o4755);
+    let chmod = captured.paths().find(|call| call_name(call.syscall) == native_name("chmod")).unwrap();
+    assert_eq!(chmod.arguments[if cfg!(target_arch = "x86_64") { 1 } else { 2 }], 0o4755);
 }
 
 #[test]

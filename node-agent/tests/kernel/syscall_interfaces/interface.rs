@@ -1,5 +1,7 @@
 //! The interface of the test to the ways of making a system call.
 
+use std::path::Path;
+
 use crate::workload::call;
 
 /// An argument of a system call.
@@ -41,6 +43,14 @@ pub(super) struct Step {
 pub(super) trait Interface {
     /// Makes the system call. Returns `None` if this interface does not support it.
     fn perform(&mut self, step: &Step) -> Option<i64>;
+
+    /// Tries to open a missing file.
+    fn mark(&mut self, path: &Path) {
+        std::fs::File::open(path).unwrap_err();
+    }
+
+    /// Makes the system calls that it has only collected so far.
+    fn finish(&mut self, _directory: &Path) {}
 }
 
 /// Memory for arguments that are passed by pointer, freed together with this value.

@@ -1,6 +1,8 @@
 //! System calls through every interface: the events are equal except for `evt.via`.
 
-mod int80;
+#[cfg(target_arch = "aarch64")]
+mod arm32;
+mod compat;
 mod interface;
 mod ring;
 mod steps;
@@ -18,6 +20,7 @@ use tiercel_detection::output::Format;
 use tiercel_detection::{OutputContext, TimeFormat};
 
 use crate::harness::{Captured, Workload, capture_with, skip};
+use crate::numbers::native_name;
 
 pub(crate) use steps::{evade, perform};
 
@@ -27,7 +30,7 @@ const TEXT: &str = "*%evt.type res=%evt.res args=(%evt.args) fd=%fd.name type=%f
 /// The interfaces with the expected values of their events.
 const INTERFACES: [(&str, Entry, SyscallInterface); 4] = [
     ("syscall", Entry::Syscall, SyscallInterface::Syscall),
-    ("int80", Entry::Compat, SyscallInterface::Compat),
+    ("compat", Entry::Compat, SyscallInterface::Compat),
     ("io_uring", Entry::IoUring, SyscallInterface::IoUring),
     ("io_uring polled", Entry::IoUring, SyscallInterface::IoUring),
 ];
@@ -108,6 +111,7 @@ fn events_are_equal_through_every_interface() {
                 _ if !interfaces.contains(&INTERFACES[index + 1].0) => "-",
                 None => "MISSING",
                 Some(text) if Some(text) == expected => "same",
+                Some(text) if expected.is_some_and(|native| is_older_form(name, text, native)) => "older form",
                 Some(_) => "DIFFERENT",
             };
             matrix += &format!("{result:17}");
@@ -119,6 +123,25 @@ fn events_are_equal_through_every_interface() {
     }
     print(&matrix);
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+/// Returns whether the event is that of a call which only 32-bit programs have, with the effect of the native one.
+fn is_older_form(name: &str, text: &str, native: &str) -> bool {
+    let effect = |text: &str, name: &str| {
+        let (result, rest) = text.strip_prefix(name)?.strip_prefix(" res=")?.split_once(" args=(")?;
+        let paths: Vec<_> = Regex::new(r"\$D[\w/]*").unwrap().find_iter(rest).map(|path| path.as_str()).collect();
+        Some(format!("{result} {paths:?} {}", rest.rsplit_once(") fd=")?.1))
+    };
+    name != native_name(name) && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
+}
+
+/// On arm64 such an exec ends with its 64-bit number, which for 32-bit programs is that of `fcntl64`.
+#[cfg(target_arch = "aarch64")]
+#[test]
+fn exec_of_a_32_bit_program_is_no_call_of_this_program() {
+    let Some((captured, events)) = capture_events("interface compat") else { return };
+    let (_, first) = events.iter().find(|(entry, _)| *entry == Entry::Compat).unwrap();
+    assert!(line(first, &captured).contains("$D/step-0"), "{}", line(first, &captured));
 }
 
 #[expect(clippy::explicit_write, reason = "eprintln is captured and shown only when a test fails")]
@@ -135,6 +158,7 @@ fn every_captured_syscall_is_tested() {
         .filter(|number| all.contains(*number))
         .map(|number| crate::harness::call_name(number.into()))
         .filter(|name| !steps.contains(name) && !steps::TESTED_ELSEWHERE.contains(name))
+        .filter(|name| cfg!(target_arch = "x86_64") || !["iopl", "ioperm"].contains(name))
         .collect();
     assert!(untested.is_empty(), "{untested:?}");
 }

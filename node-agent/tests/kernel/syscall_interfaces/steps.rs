@@ -11,9 +11,10 @@ use libc::{
     SOCK_STREAM,
 };
 
+use crate::numbers;
 use crate::workload::call;
 
-use super::int80::Int80;
+use super::compat::Compat;
 use super::interface::{Argument, Interface, Native, Step};
 use super::ring::{Ring, request};
 use Argument::{Buffer, Bytes, Message, Number};
@@ -39,9 +40,10 @@ fn step(name: &'static str, number: i64, compat: i64, arguments: Vec<Argument>) 
 }
 
 macro_rules! step {
-    ($name:literal $number:ident $compat:literal $(, $argument:expr)*) => {
-        step($name, libc::$number, $compat, vec![$(Argument::from($argument)),*])
-    };
+    ($name:literal $number:ident $i386:literal $arm:literal $(, $argument:expr)*) => {{
+        let compat = if cfg!(target_arch = "aarch64") { $arm } else { $i386 };
+        step($name, numbers::$number, compat, vec![$(Argument::from($argument)),*])
+    }};
 }
 
 fn address(port: u16) -> Argument {
@@ -61,129 +63,136 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
     let nowhere = || Number(0);
     let Resources { file, listener, client, server, datagram, port, handle } = resources.clone();
     vec![
-        step!("openat" SYS_openat 295, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
-        step!("openat" SYS_openat 295, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
-        step!("openat" SYS_openat 295, AT_FDCWD, Argument::Text(at("absent")), O_RDONLY, 0),
-        step!("openat2" SYS_openat2 437, AT_FDCWD, link.clone(), how(O_RDONLY, 0), 24),
-        step!("openat2" SYS_openat2 437, AT_FDCWD, link.clone(), how(O_RDONLY, libc::RESOLVE_NO_SYMLINKS), 24),
-        step!("mkdirat" SYS_mkdirat 296, AT_FDCWD, sub.clone(), 0o750),
-        step!("linkat" SYS_linkat 303, AT_FDCWD, secret.clone(), AT_FDCWD, hard.clone(), 0),
-        step!("symlinkat" SYS_symlinkat 304, "target of it", AT_FDCWD, soft.clone()),
-        step!("renameat2" SYS_renameat2 353, AT_FDCWD, soft.clone(), AT_FDCWD, moved.clone(), 1),
-        step!("unlinkat" SYS_unlinkat 301, AT_FDCWD, moved.clone(), 0),
-        step!("unlinkat" SYS_unlinkat 301, AT_FDCWD, moved.clone(), 0),
-        step!("unlinkat" SYS_unlinkat 301, AT_FDCWD, sub.clone(), AT_REMOVEDIR),
-        step!("ftruncate" SYS_ftruncate 93, file, 5),
-        step!("setxattr" SYS_setxattr 226, secret.clone(), "user.one", Bytes(b"1".to_vec()), 1, 0),
-        step!("fsetxattr" SYS_fsetxattr 228, file, "user.two", Bytes(b"2".to_vec()), 1, 0),
-        step!("socket" SYS_socket 359, AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0),
-        step!("bind" SYS_bind 361, listener, address(port), ADDRESS_BYTES),
-        step!("listen" SYS_listen 363, listener, 7),
-        step!("connect" SYS_connect 362, client, address(port), ADDRESS_BYTES),
-        step!("accept4" SYS_accept4 364, listener, nowhere(), nowhere(), SOCK_CLOEXEC),
-        step!("sendto" SYS_sendto 369, client, Bytes(b"one".to_vec()), 3, 0, nowhere(), 0),
-        step!("recvfrom" SYS_recvfrom 371, server, Buffer(16), 16, 0, nowhere(), nowhere()),
-        step!("sendmsg" SYS_sendmsg 370, client, Message(b"two".to_vec()), 0),
-        step!("recvmsg" SYS_recvmsg 372, server, Message(vec![0; 16]), 0),
-        step!("sendto" SYS_sendto 369, datagram, Bytes(b"three".to_vec()), 5, 0, address(9), ADDRESS_BYTES),
-        step!("shutdown" SYS_shutdown 373, client, 1),
-        step!("connect" SYS_connect 362, datagram, address(1), ADDRESS_BYTES),
-        step!("open" SYS_open 5, link.clone(), O_RDONLY, 0),
-        step!("creat" SYS_creat 8, Argument::Text(at("created")), 0o600),
-        step!("name_to_handle_at" SYS_name_to_handle_at 341, AT_FDCWD, secret.clone(), Bytes(handle_buffer()), Buffer(4), 0),
-        step!("open_by_handle_at" SYS_open_by_handle_at 342, AT_FDCWD, Bytes(handle), O_RDONLY),
-        step!("mkdir" SYS_mkdir 39, sub.clone(), 0o755),
-        step!("rename" SYS_rename 38, sub.clone(), moved.clone()),
-        step!("renameat" SYS_renameat 302, AT_FDCWD, moved.clone(), AT_FDCWD, sub.clone()),
-        step!("rmdir" SYS_rmdir 40, sub.clone()),
-        step!("link" SYS_link 9, secret.clone(), Argument::Text(at("hard2"))),
-        step!("symlink" SYS_symlink 83, "target", soft.clone()),
-        step!("unlink" SYS_unlink 10, soft.clone()),
-        step!("mknod" SYS_mknod 14, Argument::Text(at("fifo")), 0o010_600, 0),
-        step!("mknodat" SYS_mknodat 297, AT_FDCWD, Argument::Text(at("fifo2")), 0o010_600, 0),
-        step!("chmod" SYS_chmod 15, secret.clone(), 0o600),
-        step!("fchmod" SYS_fchmod 94, file, 0o4755),
-        step!("fchmodat" SYS_fchmodat 306, AT_FDCWD, secret.clone(), 0o644),
-        step!("fchmodat2" SYS_fchmodat2 452, AT_FDCWD, secret.clone(), 0o644, 0),
-        step!("chown" SYS_chown 212, secret.clone(), 1, 2),
-        step!("lchown" SYS_lchown 198, link.clone(), 1, 2),
-        step!("fchown" SYS_fchown 207, file, 3, 4),
-        step!("fchownat" SYS_fchownat 298, AT_FDCWD, secret.clone(), 5, 6, libc::AT_SYMLINK_NOFOLLOW),
-        step!("lsetxattr" SYS_lsetxattr 227, secret.clone(), "user.one", Bytes(b"1".to_vec()), 1, 0),
-        step!("removexattr" SYS_removexattr 235, secret.clone(), "user.one"),
-        step!("lremovexattr" SYS_lremovexattr 236, secret.clone(), "user.one"),
-        step!("fremovexattr" SYS_fremovexattr 237, file, "user.two"),
-        step!("truncate" SYS_truncate 92, secret.clone(), 1),
-        step!("chdir" SYS_chdir 12, Argument::Text(at("."))),
-        step!("fchdir" SYS_fchdir 133, file),
-        step!("dup" SYS_dup 41, file),
-        step!("dup2" SYS_dup2 63, file, 60),
-        step!("dup3" SYS_dup3 330, file, 61, O_CLOEXEC),
-        step!("fcntl" SYS_fcntl 221, file, libc::F_DUPFD, 62),
-        step!("splice" SYS_splice 313, file, nowhere(), file, nowhere(), 1, 1),
-        step!("sendmmsg" SYS_sendmmsg 345, datagram, Message(b"m".to_vec()), 0, 0),
-        step!("recvmmsg" SYS_recvmmsg 417, datagram, Message(vec![0; 8]), 1, libc::MSG_DONTWAIT, nowhere()),
-        step!("chroot" SYS_chroot 61, Argument::Text(at("absent"))),
-        step!("pivot_root" SYS_pivot_root 217, Argument::Text(at("absent")), secret.clone()),
-        step!("mount" SYS_mount 21, "none", Argument::Text(at("absent")), "tmpfs", 1, nowhere()),
-        step!("umount2" SYS_umount2 52, Argument::Text(at("absent")), 2),
-        step!("open_tree" SYS_open_tree 428, AT_FDCWD, Argument::Text(at("absent")), 0),
-        step!("move_mount" SYS_move_mount 429, AT_FDCWD, Argument::Text(at("absent")), AT_FDCWD, secret.clone(), 0),
-        step!("fsopen" SYS_fsopen 430, "no-such-file-system", 0),
-        step!("fsconfig" SYS_fsconfig 431, -1, 1, "source", "none", 0),
-        step!("fsmount" SYS_fsmount 432, -1, 0, 0),
-        step!("fspick" SYS_fspick 433, AT_FDCWD, Argument::Text(at("absent")), 0),
-        step!("mount_setattr" SYS_mount_setattr 442, AT_FDCWD, Argument::Text(at("absent")), 0, Buffer(32), 32),
-        step!("quotactl" SYS_quotactl 131, -1, Argument::Text(at("absent")), 0, nowhere()),
-        step!("swapon" SYS_swapon 87, Argument::Text(at("absent")), 0),
-        step!("acct" SYS_acct 51, Argument::Text(at("absent"))),
-        step!("ptrace" SYS_ptrace 26, 9999, 0, nowhere(), nowhere()),
-        step!("kill" SYS_kill 37, 0, 0),
-        step!("tkill" SYS_tkill 238, -1, 0),
-        step!("tgkill" SYS_tgkill 270, -1, -1, 0),
-        step!("rt_sigqueueinfo" SYS_rt_sigqueueinfo 178, -1, 0, nowhere()),
-        step!("rt_tgsigqueueinfo" SYS_rt_tgsigqueueinfo 335, -1, -1, 0, nowhere()),
-        step!("pidfd_open" SYS_pidfd_open 434, -1, 0),
-        step!("pidfd_send_signal" SYS_pidfd_send_signal 424, -1, 0, nowhere(), 0),
-        step!("pidfd_getfd" SYS_pidfd_getfd 438, -1, 0, 0),
-        step!("setpgid" SYS_setpgid 57, 0, 0),
-        step!("setsid" SYS_setsid 66),
-        step!("setuid" SYS_setuid 213, 0),
-        step!("setgid" SYS_setgid 214, 0),
-        step!("setreuid" SYS_setreuid 203, 0, 0),
-        step!("setregid" SYS_setregid 204, 0, 0),
-        step!("setresuid" SYS_setresuid 208, 0, 0, 0),
-        step!("setresgid" SYS_setresgid 210, 0, 0, 0),
-        step!("setfsuid" SYS_setfsuid 215, 0),
-        step!("setfsgid" SYS_setfsgid 216, 0),
-        step!("setgroups" SYS_setgroups 206, -1, nowhere()),
-        step!("capset" SYS_capset 185, nowhere(), nowhere()),
-        step!("prctl" SYS_prctl 172, 15, "named"),
-        step!("personality" SYS_personality 136, -1),
-        step!("unshare" SYS_unshare 310, libc::CLONE_FS),
-        step!("setns" SYS_setns 346, file, 0),
-        step!("bpf" SYS_bpf 357, 9999, nowhere(), 0),
-        step!("userfaultfd" SYS_userfaultfd 374, -1),
-        step!("memfd_create" SYS_memfd_create 356, "memory", 1),
-        step!("memfd_secret" SYS_memfd_secret 447, -1),
-        step!("init_module" SYS_init_module 128, nowhere(), 0, "parameters"),
-        step!("finit_module" SYS_finit_module 350, file, "parameters", 0),
-        step!("delete_module" SYS_delete_module 129, "no_such_module", 0),
-        step!("kexec_load" SYS_kexec_load 283, nowhere(), 9999, nowhere(), 0),
-        step!("kexec_file_load" SYS_kexec_file_load 0, -1, -1, 0, "", 0),
-        step!("perf_event_open" SYS_perf_event_open 336, nowhere(), 0, 0, -1, 0),
-        step!("process_vm_readv" SYS_process_vm_readv 347, -1, nowhere(), 0, nowhere(), 0, 0),
-        step!("process_vm_writev" SYS_process_vm_writev 348, -1, nowhere(), 0, nowhere(), 0, 0),
-        step!("io_uring_setup" SYS_io_uring_setup 425, 0, nowhere()),
-        step!("io_uring_register" SYS_io_uring_register 427, -1, 0, nowhere(), 0),
-        step!("fanotify_init" SYS_fanotify_init 338, -1, 0),
-        step!("seccomp" SYS_seccomp 354, 99, 0, nowhere()),
-        step!("add_key" SYS_add_key 286, nowhere(), "described", nowhere(), 0, 0),
-        step!("request_key" SYS_request_key 287, nowhere(), "described", nowhere(), 0),
-        step!("keyctl" SYS_keyctl 288, 99, 0, 0, 0, 0),
-        step!("syslog" SYS_syslog 103, -1, nowhere(), 0),
-        step!("iopl" SYS_iopl 110, 99),
-        step!("ioperm" SYS_ioperm 101, 0, 0, 0),
+        step!("openat" SYS_openat 295 322, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
+        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
+        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("absent")), O_RDONLY, 0),
+        step!("openat2" SYS_openat2 437 437, AT_FDCWD, link.clone(), how(O_RDONLY, 0), 24),
+        step!("openat2" SYS_openat2 437 437, AT_FDCWD, link.clone(), how(O_RDONLY, libc::RESOLVE_NO_SYMLINKS), 24),
+        step!("mkdirat" SYS_mkdirat 296 323, AT_FDCWD, sub.clone(), 0o750),
+        step!("linkat" SYS_linkat 303 330, AT_FDCWD, secret.clone(), AT_FDCWD, hard.clone(), 0),
+        step!("symlinkat" SYS_symlinkat 304 331, "target of it", AT_FDCWD, soft.clone()),
+        step!("renameat2" SYS_renameat2 353 382, AT_FDCWD, soft.clone(), AT_FDCWD, moved.clone(), 1),
+        step!("unlinkat" SYS_unlinkat 301 328, AT_FDCWD, moved.clone(), 0),
+        step!("unlinkat" SYS_unlinkat 301 328, AT_FDCWD, moved.clone(), 0),
+        step!("unlinkat" SYS_unlinkat 301 328, AT_FDCWD, sub.clone(), AT_REMOVEDIR),
+        step!("ftruncate" SYS_ftruncate 93 93, file, 5),
+        step!("setxattr" SYS_setxattr 226 226, secret.clone(), "user.one", Bytes(b"1".to_vec()), 1, 0),
+        step!("fsetxattr" SYS_fsetxattr 228 228, file, "user.two", Bytes(b"2".to_vec()), 1, 0),
+        step!("socket" SYS_socket 359 281, AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0),
+        step!("bind" SYS_bind 361 282, listener, address(port), ADDRESS_BYTES),
+        step!("listen" SYS_listen 363 284, listener, 7),
+        step!("connect" SYS_connect 362 283, client, address(port), ADDRESS_BYTES),
+        step!("accept4" SYS_accept4 364 366, listener, nowhere(), nowhere(), SOCK_CLOEXEC),
+        step!("sendto" SYS_sendto 369 290, client, Bytes(b"one".to_vec()), 3, 0, nowhere(), 0),
+        step!("recvfrom" SYS_recvfrom 371 292, server, Buffer(16), 16, 0, nowhere(), nowhere()),
+        step!("sendmsg" SYS_sendmsg 370 296, client, Message(b"two".to_vec()), 0),
+        step!("recvmsg" SYS_recvmsg 372 297, server, Message(vec![0; 16]), 0),
+        step!("sendto" SYS_sendto 369 290, datagram, Bytes(b"three".to_vec()), 5, 0, address(9), ADDRESS_BYTES),
+        // send and recv of 32-bit Arm.
+        #[cfg(target_arch = "aarch64")]
+        step!("sendto" SYS_sendto 0 289, client, Bytes(b"four".to_vec()), 4, 0),
+        #[cfg(target_arch = "aarch64")]
+        step!("recvfrom" SYS_recvfrom 0 291, server, Buffer(16), 16, 0),
+        step!("shutdown" SYS_shutdown 373 293, client, 1),
+        step!("connect" SYS_connect 362 283, datagram, address(1), ADDRESS_BYTES),
+        step!("open" SYS_open 5 5, link.clone(), O_RDONLY, 0),
+        step!("creat" SYS_creat 8 8, Argument::Text(at("created")), 0o600),
+        step!("name_to_handle_at" SYS_name_to_handle_at 341 370, AT_FDCWD, secret.clone(), Bytes(handle_buffer()), Buffer(4), 0),
+        step!("open_by_handle_at" SYS_open_by_handle_at 342 371, AT_FDCWD, Bytes(handle), O_RDONLY),
+        step!("mkdir" SYS_mkdir 39 39, sub.clone(), 0o755),
+        step!("rename" SYS_rename 38 38, sub.clone(), moved.clone()),
+        step!("renameat" SYS_renameat 302 329, AT_FDCWD, moved.clone(), AT_FDCWD, sub.clone()),
+        step!("rmdir" SYS_rmdir 40 40, sub.clone()),
+        step!("link" SYS_link 9 9, secret.clone(), Argument::Text(at("hard2"))),
+        step!("symlink" SYS_symlink 83 83, "target", soft.clone()),
+        step!("unlink" SYS_unlink 10 10, soft.clone()),
+        step!("mknod" SYS_mknod 14 14, Argument::Text(at("fifo")), 0o010_600, 0),
+        step!("mknodat" SYS_mknodat 297 324, AT_FDCWD, Argument::Text(at("fifo2")), 0o010_600, 0),
+        step!("chmod" SYS_chmod 15 15, secret.clone(), 0o600),
+        step!("fchmod" SYS_fchmod 94 94, file, 0o4755),
+        step!("fchmodat" SYS_fchmodat 306 333, AT_FDCWD, secret.clone(), 0o644),
+        step!("fchmodat2" SYS_fchmodat2 452 452, AT_FDCWD, secret.clone(), 0o644, 0),
+        step!("chown" SYS_chown 212 212, secret.clone(), 1, 2),
+        step!("lchown" SYS_lchown 198 198, link.clone(), 1, 2),
+        step!("fchown" SYS_fchown 207 207, file, 3, 4),
+        step!("fchownat" SYS_fchownat 298 325, AT_FDCWD, secret.clone(), 5, 6, libc::AT_SYMLINK_NOFOLLOW),
+        step!("lsetxattr" SYS_lsetxattr 227 227, secret.clone(), "user.one", Bytes(b"1".to_vec()), 1, 0),
+        step!("removexattr" SYS_removexattr 235 235, secret.clone(), "user.one"),
+        step!("lremovexattr" SYS_lremovexattr 236 236, secret.clone(), "user.one"),
+        step!("fremovexattr" SYS_fremovexattr 237 237, file, "user.two"),
+        step!("truncate" SYS_truncate 92 92, secret.clone(), 1),
+        step!("chdir" SYS_chdir 12 12, Argument::Text(at("."))),
+        step!("fchdir" SYS_fchdir 133 133, file),
+        step!("dup" SYS_dup 41 41, file),
+        step!("dup2" SYS_dup2 63 63, file, 60),
+        step!("dup3" SYS_dup3 330 358, file, 61, O_CLOEXEC),
+        step!("fcntl" SYS_fcntl 221 221, file, libc::F_DUPFD, 62),
+        step!("splice" SYS_splice 313 340, file, nowhere(), file, nowhere(), 1, 1),
+        step!("sendmmsg" SYS_sendmmsg 345 374, datagram, Message(b"m".to_vec()), 0, 0),
+        step!("recvmmsg" SYS_recvmmsg 417 417, datagram, Message(vec![0; 8]), 1, libc::MSG_DONTWAIT, nowhere()),
+        step!("chroot" SYS_chroot 61 61, Argument::Text(at("absent"))),
+        step!("pivot_root" SYS_pivot_root 217 218, Argument::Text(at("absent")), secret.clone()),
+        step!("mount" SYS_mount 21 21, "none", Argument::Text(at("absent")), "tmpfs", 1, nowhere()),
+        step!("umount2" SYS_umount2 52 52, Argument::Text(at("absent")), 2),
+        step!("open_tree" SYS_open_tree 428 428, AT_FDCWD, Argument::Text(at("absent")), 0),
+        step!("move_mount" SYS_move_mount 429 429, AT_FDCWD, Argument::Text(at("absent")), AT_FDCWD, secret.clone(), 0),
+        step!("fsopen" SYS_fsopen 430 430, "no-such-file-system", 0),
+        step!("fsconfig" SYS_fsconfig 431 431, -1, 1, "source", "none", 0),
+        step!("fsmount" SYS_fsmount 432 432, -1, 0, 0),
+        step!("fspick" SYS_fspick 433 433, AT_FDCWD, Argument::Text(at("absent")), 0),
+        step!("mount_setattr" SYS_mount_setattr 442 442, AT_FDCWD, Argument::Text(at("absent")), 0, Buffer(32), 32),
+        step!("quotactl" SYS_quotactl 131 131, -1, Argument::Text(at("absent")), 0, nowhere()),
+        step!("swapon" SYS_swapon 87 87, Argument::Text(at("absent")), 0),
+        step!("acct" SYS_acct 51 51, Argument::Text(at("absent"))),
+        step!("ptrace" SYS_ptrace 26 26, 9999, 0, nowhere(), nowhere()),
+        step!("kill" SYS_kill 37 37, 0, 0),
+        step!("tkill" SYS_tkill 238 238, -1, 0),
+        step!("tgkill" SYS_tgkill 270 268, -1, -1, 0),
+        step!("rt_sigqueueinfo" SYS_rt_sigqueueinfo 178 178, -1, 0, nowhere()),
+        step!("rt_tgsigqueueinfo" SYS_rt_tgsigqueueinfo 335 363, -1, -1, 0, nowhere()),
+        step!("pidfd_open" SYS_pidfd_open 434 434, -1, 0),
+        step!("pidfd_send_signal" SYS_pidfd_send_signal 424 424, -1, 0, nowhere(), 0),
+        step!("pidfd_getfd" SYS_pidfd_getfd 438 438, -1, 0, 0),
+        step!("setpgid" SYS_setpgid 57 57, 0, 0),
+        step!("setsid" SYS_setsid 66 66),
+        step!("setuid" SYS_setuid 213 213, 0),
+        step!("setgid" SYS_setgid 214 214, 0),
+        step!("setreuid" SYS_setreuid 203 203, 0, 0),
+        step!("setregid" SYS_setregid 204 204, 0, 0),
+        step!("setresuid" SYS_setresuid 208 208, 0, 0, 0),
+        step!("setresgid" SYS_setresgid 210 210, 0, 0, 0),
+        step!("setfsuid" SYS_setfsuid 215 215, 0),
+        step!("setfsgid" SYS_setfsgid 216 216, 0),
+        step!("setgroups" SYS_setgroups 206 206, -1, nowhere()),
+        step!("capset" SYS_capset 185 185, nowhere(), nowhere()),
+        step!("prctl" SYS_prctl 172 172, 15, "named"),
+        step!("personality" SYS_personality 136 136, -1),
+        step!("unshare" SYS_unshare 310 337, libc::CLONE_FS),
+        step!("setns" SYS_setns 346 375, file, 0),
+        step!("bpf" SYS_bpf 357 386, 9999, nowhere(), 0),
+        step!("userfaultfd" SYS_userfaultfd 374 388, -1),
+        step!("memfd_create" SYS_memfd_create 356 385, "memory", 1),
+        step!("memfd_secret" SYS_memfd_secret 447 0, -1),
+        step!("init_module" SYS_init_module 128 128, nowhere(), 0, "parameters"),
+        step!("finit_module" SYS_finit_module 350 379, file, "parameters", 0),
+        step!("delete_module" SYS_delete_module 129 129, "no_such_module", 0),
+        step!("kexec_load" SYS_kexec_load 283 347, nowhere(), 9999, nowhere(), 0),
+        step!("kexec_file_load" SYS_kexec_file_load 0 401, -1, -1, 0, "", 0),
+        step!("perf_event_open" SYS_perf_event_open 336 364, nowhere(), 0, 0, -1, 0),
+        step!("process_vm_readv" SYS_process_vm_readv 347 376, -1, nowhere(), 0, nowhere(), 0, 0),
+        step!("process_vm_writev" SYS_process_vm_writev 348 377, -1, nowhere(), 0, nowhere(), 0, 0),
+        step!("io_uring_setup" SYS_io_uring_setup 425 425, 0, nowhere()),
+        step!("io_uring_register" SYS_io_uring_register 427 427, -1, 0, nowhere(), 0),
+        step!("fanotify_init" SYS_fanotify_init 338 367, -1, 0),
+        step!("seccomp" SYS_seccomp 354 383, 99, 0, nowhere()),
+        step!("add_key" SYS_add_key 286 309, nowhere(), "described", nowhere(), 0, 0),
+        step!("request_key" SYS_request_key 287 310, nowhere(), "described", nowhere(), 0),
+        step!("keyctl" SYS_keyctl 288 311, 99, 0, 0, 0, 0),
+        step!("syslog" SYS_syslog 103 103, -1, nowhere(), 0),
+        #[cfg(target_arch = "x86_64")]
+        step!("iopl" SYS_iopl 110 0, 99),
+        #[cfg(target_arch = "x86_64")]
+        step!("ioperm" SYS_ioperm 101 0, 0, 0, 0),
     ]
 }
 
@@ -198,7 +207,7 @@ pub(super) fn list() -> Vec<(usize, &'static str, Vec<&'static str>)> {
     let steps = steps(Path::new("/"), &Resources::default());
     let interfaces = |step: &Step| {
         let mut interfaces = vec!["syscall"];
-        interfaces.extend((step.compat != 0).then_some("int80"));
+        interfaces.extend((step.compat != 0).then_some("compat"));
         let entry = request(step.number, [0; 6]);
         if entry.is_some_and(|entry| ring.as_ref().is_some_and(|ring| ring.supports(&entry))) {
             interfaces.extend(["io_uring", "io_uring polled"]);
@@ -249,20 +258,21 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
     let [plain, polled] = rings;
     let mut interface: Box<dyn Interface> = match interface {
         "syscall" => Box::new(Native::default()),
-        "int80" => Box::new(Int80::new()),
+        "compat" => Box::new(Compat::new()),
         "io_uring" => Box::new(plain.unwrap()),
         _ => Box::new(polled.unwrap()),
     };
     let count = steps(directory, &resources).len();
     for number in 0..count {
         let step = &steps(directory, &resources)[number];
-        fs::File::open(directory.join(format!("step-{number}"))).unwrap_err();
+        interface.mark(&directory.join(format!("step-{number}")));
         let result =
             interface.perform(step).or_else(|| is_required(step).then(|| Native::default().perform(step)).flatten());
         if let ("accept4", Some(Ok(server))) = (step.name, result.map(i32::try_from)) {
             resources.server = server;
         }
     }
+    interface.finish(directory);
 }
 
 /// Later steps depend on these: they are made natively if the interface does not support them.

@@ -77,7 +77,8 @@ impl StaticProgram {
 
     /// Forks a child that executes `body` and exits.
     pub fn child(&mut self, body: impl FnOnce(&mut Self)) {
-        self.call(libc::SYS_fork, &[]);
+        // fork, which libc does not define on arm64.
+        self.call(57, &[]);
         // test rax, rax; jnz past the child
         self.code.0.extend([0x48, 0x85, 0xc0, 0x0f, 0x85, 0, 0, 0, 0]);
         let at = self.code.0.len();

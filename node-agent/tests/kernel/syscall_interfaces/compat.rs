@@ -1,26 +1,37 @@
-//! 32-bit system calls of a 64-bit process.
+//! 32-bit system calls: on x86-64 those of a 64-bit process, on arm64 those of a 32-bit program that replaces it.
 
 use super::interface::{Argument, Interface, Step};
 
 /// Size of the memory for arguments, which is not reused.
 const ARENA_BYTES: usize = 1 << 20;
 
-/// `int 0x80` with arguments below 4 GiB.
+/// Makes calls with arguments below 4 GiB.
 #[derive(Debug)]
-pub(super) struct Int80 {
+pub(super) struct Compat {
     arena: usize,
     used: usize,
+    #[cfg(target_arch = "aarch64")]
+    program: super::arm32::Program,
 }
 
-impl Int80 {
+impl Compat {
     pub(super) fn new() -> Self {
+        #[cfg(target_arch = "x86_64")]
+        let (address, placement) = (0, libc::MAP_32BIT);
+        #[cfg(target_arch = "aarch64")]
+        let (address, placement) = (super::arm32::DATA_ADDRESS as usize, libc::MAP_FIXED_NOREPLACE);
         // SAFETY: a new private mapping.
         let arena = unsafe {
-            let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_32BIT;
-            libc::mmap(std::ptr::null_mut(), ARENA_BYTES, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0)
+            let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | placement;
+            libc::mmap(address as *mut _, ARENA_BYTES, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0)
         };
         assert_ne!(arena, libc::MAP_FAILED);
-        Self { arena: arena as usize, used: 0 }
+        Self {
+            arena: arena as usize,
+            used: 0,
+            #[cfg(target_arch = "aarch64")]
+            program: super::arm32::Program::default(),
+        }
     }
 
     fn put(&mut self, bytes: &[u8]) -> u32 {
@@ -48,7 +59,7 @@ impl Int80 {
     }
 }
 
-impl Interface for Int80 {
+impl Interface for Compat {
     fn perform(&mut self, step: &Step) -> Option<i64> {
         if step.compat == 0 {
             return None;
@@ -57,7 +68,22 @@ impl Interface for Int80 {
         for (word, argument) in words.iter_mut().zip(&step.arguments) {
             *word = self.place(argument);
         }
-        Some(enter(step.compat, words))
+        #[cfg(target_arch = "x86_64")]
+        return Some(enter(step.compat, words));
+        #[cfg(target_arch = "aarch64")]
+        return Some(self.program.add(step.compat, words));
+    }
+
+    #[cfg(target_arch = "aarch64")]
+    fn mark(&mut self, path: &std::path::Path) {
+        let path = self.place(&Argument::Text(path.display().to_string()));
+        self.program.add(super::arm32::OPEN, [path, 0, 0, 0, 0, 0]);
+    }
+
+    #[cfg(target_arch = "aarch64")]
+    fn finish(&mut self, directory: &std::path::Path) {
+        // SAFETY: this part of the mapping was filled by `put`.
+        self.program.execute(unsafe { std::slice::from_raw_parts(self.arena as *const u8, self.used) }, directory);
     }
 }
 
@@ -78,9 +104,4 @@ fn enter(number: i64, words: [u32; 6]) -> i64 {
     }
     // The kernel returns an `int`.
     i64::from(u32::try_from(result & 0xffff_ffff).unwrap().cast_signed())
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-fn enter(_number: i64, _words: [u32; 6]) -> i64 {
-    -i64::from(libc::ENOSYS)
 }

@@ -1,0 +1,62 @@
+//! A 32-bit Arm program that makes a list of system calls.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::workload::{at, call, text};
+
+/// Address of the data to which arguments point. The headers and the code are in the 64 KiB before it.
+pub(super) const DATA_ADDRESS: u32 = 0x1001_0000;
+const FILE_ADDRESS: u32 = 0x1000_0000;
+
+pub(super) const OPEN: i64 = 5;
+const EXIT_GROUP: i64 = 248;
+const ACCEPT4: i64 = 366;
+/// As a first argument, it stands for the result of `accept4`.
+const ACCEPTED: i64 = 0x1000;
+
+/// The size of the ELF header and one program header.
+const HEADERS_BYTES: u32 = 84;
+/// Loads the registers of each call from the list that follows.
+const CODE: [u32; 8] = [
+    0xe28f_8018, // adr r8, list
+    0xe8b8_00ff, // next: ldm r8!, {r0-r7}
+    0xe350_0a01, // cmp r0, #ACCEPTED
+    0x01a0_0009, // moveq r0, r9
+    0xef00_0000, // svc 0
+    0xe356_0001, // cmp r6, #1
+    0x01a0_9000, // moveq r9, r0
+    0xeaff_fff8, // b next
+];
+
+/// The registers r0 to r7 for each call.
+#[derive(Debug, Default)]
+pub(super) struct Program(Vec<u32>);
+
+impl Program {
+    /// Adds a call. Returns what stands for its result.
+    pub(super) fn add(&mut self, number: i64, arguments: [u32; 6]) -> i64 {
+        self.0.extend(arguments.into_iter().chain([(number == ACCEPT4).into(), number.try_into().unwrap()]));
+        if number == ACCEPT4 { ACCEPTED } else { 0 }
+    }
+
+    /// Replaces this process by the program, which gets all descriptors.
+    pub(super) fn execute(&mut self, data: &[u8], directory: &Path) {
+        self.add(EXIT_GROUP, [0; 6]);
+        let size = DATA_ADDRESS - FILE_ADDRESS + u32::try_from(data.len()).unwrap();
+        // An executable for Arm with version 5 of the EABI, and one segment with all permissions.
+        let header = [0x464c_457f, 0x1_0101, 0, 0, 0x28_0002, 1, FILE_ADDRESS + HEADERS_BYTES, 52, 0, 0x500_0000];
+        let segment = [1, 0, FILE_ADDRESS, FILE_ADDRESS, size, size, 7, 0x1_0000];
+        let words = [&header[..], &[32 << 16 | 52, 1, 0], &segment, &CODE, &self.0].concat();
+        let mut file: Vec<u8> = words.into_iter().flat_map(u32::to_le_bytes).collect();
+        file.resize((DATA_ADDRESS - FILE_ADDRESS) as usize, 0);
+        let path = directory.join("arm32");
+        fs::write(&path, [&file, data].concat()).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        (0..64).for_each(|fd| _ = call(libc::SYS_fcntl, &[fd, libc::F_SETFD as usize, 0]));
+        let path = text(path);
+        call(libc::SYS_execve, &[at(&path), [at(&path), 0].as_ptr() as usize, 0]);
+        panic!("failed to start a 32-bit program: {}", std::io::Error::last_os_error());
+    }
+}
