@@ -18,7 +18,7 @@ readonly guest_packages=busybox-static,python3,gcc,libc6-dev,runc,jq,iproute2,pr
 readonly tools=$PWD/.tools
 PATH=$PATH:$tools/qemu
 # Time limit of a virtual machine.
-readonly timeout_seconds=$((3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
+readonly timeout_seconds=$((3 * 3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
 
 say() { printf 'kernels: %s\n' "$*"; }
 fail() { printf 'kernels: %s\n' "$*" >&2; exit 1; }

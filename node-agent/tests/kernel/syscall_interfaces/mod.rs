@@ -127,10 +127,12 @@ fn events_are_equal_through_every_interface() {
 
 /// Returns whether the event is that of a call which only 32-bit programs have, with the effect of the native one.
 fn is_older_form(name: &str, text: &str, native: &str) -> bool {
+    // The descriptor of the other native calls is their directory, which the older forms do not have.
+    let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
     let effect = |text: &str, name: &str| {
         let (result, rest) = text.strip_prefix(name)?.strip_prefix(" res=")?.split_once(" args=(")?;
         let paths: Vec<_> = Regex::new(r"\$D[\w/]*").unwrap().find_iter(rest).map(|path| path.as_str()).collect();
-        Some(format!("{result} {paths:?} {}", rest.rsplit_once(") fd=")?.1))
+        Some(format!("{result} {paths:?} {}", if returns_descriptor { rest.rsplit_once(") fd=")?.1 } else { "" }))
     };
     name != native_name(name) && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
 }
