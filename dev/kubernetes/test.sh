@@ -94,7 +94,7 @@ test_lost_volume() {
 
 test_members() {
   step 'go from one aggregator to three and five'
-  namespace=tiercel-members
+  local namespace=tiercel-members replicas
   helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace --set aggregator.replicas=1 --wait
   ctl user add before-backup
   for replicas in 3 5; do

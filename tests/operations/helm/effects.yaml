@@ -98,3 +98,4 @@
   aggregator: [not api_http, "`falcosidekick.webui.enabled` is false"]
   StatefulSet/falco-aggregator: [not gone]
 - {values: {nodeSelector: {kubernetes.io/arch: arm64}}, error: [images.architectures lacks arm64]}
+- {values: {falcosidekick: {webui: {redis: {storageClass: "-"}}}}, StatefulSet/falco-aggregator: ["storageClassName: ''"]}

@@ -17,7 +17,7 @@
     {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/kubernetes.md" }}
   {{- end }}
   {{- $claim := (first (.spec.volumeClaimTemplates | default (list dict))).spec | default dict }}
-  {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") $persistence.storageClassName)) }}
+  {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") (trimPrefix "-" $persistence.storageClassName))) }}
     {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/kubernetes.md" }}
   {{- end }}
 {{- end }}
@@ -174,7 +174,7 @@ spec:
         accessModes: [ReadWriteOnce]
         volumeMode: Filesystem
         {{- with $persistence.storageClassName }}
-        storageClassName: {{ . }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources: {requests: {storage: {{ $persistence.size }}}}
   {{- end }}
