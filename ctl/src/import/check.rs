@@ -36,7 +36,11 @@ impl Check<'_> {
         }
         for receiver in converted["receivers"].as_array().cloned().unwrap_or_default() {
             let mut route = json!({"receiver": "unused", "routes": []});
-            if receiver["mode"] != "archive" {
+            // Archives must not have a route.
+            let is_its = |route: &Value| route["receiver"] == receiver["name"];
+            if is_its(&converted["route"])
+                || converted["route"]["routes"].as_array().is_some_and(|all| all.iter().any(is_its))
+            {
                 route["routes"] = json!([{"receiver": receiver["name"]}]);
             }
             if let Some(error) = self.error(json!({"route": route, "receivers": [discard("unused"), receiver]}))? {

@@ -74,7 +74,8 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     });
     let values = format!(
         "falcosidekick: {{enabled: true, webui: {{user: 'Ops Team:a'}}, config: {{slack: {{webhookurl: {SECRET}}}, \
-         elasticsearch: {{hostport: 'http://a', index: Upper}}, teams: {{webhookurl: 'https://b', minimumpriority: error}}}}}}"
+         elasticsearch: {{hostport: 'http://a', index: Upper}}, loki: {{hostport: 'http://c'}}, \
+         teams: {{webhookurl: 'https://b', minimumpriority: error}}}}}}"
     );
     fs::create_dir(scratch.join("variables")).unwrap();
     scratch.write("base", &base.to_string()).unwrap();
@@ -93,6 +94,7 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     {
         assert!(config.contains(text), "{text}: {config}");
     }
+    assert!(config.contains("name: loki"), "{config}");
     assert!(!config.contains(SECRET) && !config.contains("name: slack"), "{config}");
 }
 
