@@ -66,7 +66,7 @@ test_changes() {
   step 'configure, back up and upgrade'
   echo https://localhost:9/ >slack-url
   follow kubernetes 'customRules:'
-  follow kubernetes 'helm upgrade'
+  follow kubernetes 'reset-then-reuse-values'
   expect lists rules 'Shell in the shop'
   expect lists receiver chat
   ctl cluster wait
