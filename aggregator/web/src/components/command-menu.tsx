@@ -44,19 +44,16 @@ function Palette() {
     words.every((word) => `${kind} ${name}`.toLowerCase().includes(word)),
   );
   const shown = commands.slice(0, SHOWN_MAX);
-  const run = (command: Command | undefined) => {
+  const close = () => {
     dialog.current?.close();
+    isCommandMenuOpen.value = false;
+  };
+  const run = (command: Command | undefined) => {
+    close();
     command?.run();
   };
   return (
-    <dialog
-      ref={dialog}
-      class="command-menu"
-      aria-label="Go to"
-      onClose={() => {
-        isCommandMenuOpen.value = false;
-      }}
-    >
+    <dialog ref={dialog} class="command-menu" aria-label="Go to" onCancel={close}>
       <input
         role="combobox"
         aria-label="Page, host, rule, saved view or command"

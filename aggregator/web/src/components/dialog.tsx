@@ -14,13 +14,15 @@ export function Dialog({ title, onClose, onSubmit, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   // Before the next key arrives, which is often the first letter of a note.
   useLayoutEffect(() => {
-    const before = document.activeElement;
+    const element = dialog.current;
     changeError.value = "";
-    dialog.current?.showModal();
-    return () => (before as HTMLElement | null)?.focus?.();
+    element?.showModal();
+    // Returns the focus.
+    return () => element?.close();
   }, []);
+  // `close` is fired later than `cancel`, when the next key may have opened another dialog.
   return (
-    <dialog ref={dialog} aria-labelledby="dialog-title" onClose={onClose}>
+    <dialog ref={dialog} aria-labelledby="dialog-title" onCancel={onClose}>
       <form
         onSubmit={(event) => {
           event.preventDefault();

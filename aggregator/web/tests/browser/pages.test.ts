@@ -297,6 +297,21 @@ test("dialogs are accessible", async () => {
   }
 });
 
+test("a key right after Escape opens its dialog", async () => {
+  for (const key of [{ key: "n" }, { key: "k", ctrlKey: true }]) {
+    await page.keyboard.press(key.ctrlKey ? "Control+k" : "r");
+    // A busy browser handles the next key before it fires `close`.
+    await page.getByRole("dialog").evaluate(async (dialog: HTMLDialogElement, key) => {
+      dialog.requestClose();
+      await Promise.resolve();
+      document.body.dispatchEvent(new KeyboardEvent("keydown", { ...key, bubbles: true }));
+      await new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
+    }, key);
+    expect(await page.getByRole("dialog", { name: key.ctrlKey ? "Go to" : /^Note on/ }).isVisible()).toBe(true);
+    await page.keyboard.press("Escape");
+  }
+});
+
 // A benchmark, which needs an optimized build: `make bench-web`.
 test.runIf(process.env.TIERCEL_BENCH)("Live follows 500 alerts per second", async () => {
   await page.goto("/live?q=rule+%3D+Flood");
