@@ -30,8 +30,18 @@ impl Check<'_> {
             if !["route", "receivers"].contains(&&*key)
                 && let Some(error) = self.error(json!({&key: value}))?
             {
-                converter.leave_out(&key, &format!("not used: {error}"));
-                converted.as_object_mut().map(|all| all.shift_remove(&key));
+                // The rest of a section can matter, such as `tls` beside a bad template.
+                let is_culprit = |name: &&String| {
+                    let mut rest = value.clone();
+                    rest.as_object_mut().map(|all| all.shift_remove(*name));
+                    self.error(json!({&key: rest})).is_ok_and(|error| error.is_none())
+                };
+                let (path, parent, name) = match value.as_object().and_then(|all| all.keys().find(is_culprit)) {
+                    Some(name) => (format!("{key}.{name}"), &mut converted[&key], name),
+                    None => (key.clone(), &mut *converted, &key),
+                };
+                converter.leave_out(&path, &format!("not used: {error}"));
+                parent.as_object_mut().map(|all| all.shift_remove(name));
             }
         }
         for receiver in converted["receivers"].as_array().cloned().unwrap_or_default() {

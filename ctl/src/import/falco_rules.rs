@@ -61,6 +61,7 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
     let mut pull = json!({"at_start": true, "interval": take("config.artifact.follow.every").map_or("168h".to_owned(), |it| it.text())});
     let mut references = Vec::new();
     let mut has_default = false;
+    let mut with_arguments = Vec::new();
     for (action, option, off) in [("install", "at_start", json!(false)), ("follow", "interval", json!("0s"))] {
         let given = take(&format!("config.artifact.{action}.refs")).map(|it| it.list());
         if take(&format!("artifact.{action}.enabled")).is_some_and(|it| it.text() == "false") {
@@ -69,8 +70,13 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
         }
         has_default |= given.is_none();
         references.extend(given.into_iter().flatten().filter(|reference| has_rules(reference, &plugins)));
-        if take(&format!("artifact.{action}.args")).is_some_and(|it| it.text().contains("--plain-http")) {
-            pull["plain_http"] = true.into();
+        let arguments = take(&format!("artifact.{action}.args")).map(|it| it.list()).unwrap_or_default();
+        for argument in arguments {
+            match argument.split('=').next() {
+                Some("--plain-http") if !argument.ends_with("=false") => pull["plain_http"] = true.into(),
+                Some("--plain-http" | "--verbose" | "--log-format" | "--log-level") => {}
+                Some(_) | None => with_arguments.push(format!("falcoctl.artifact.{action}.args")),
+            }
         }
     }
     let is_offline = pull["at_start"] == false && pull["interval"] == "0s";
@@ -95,6 +101,7 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
     let logins = take("config.registry.auth.basic").map(|all| all.children().iter().map(login).collect::<Value>());
     let has_own_index =
         take("config.indexes").is_some_and(|all| all.children().iter().any(|it| it.value["url"] != DEFAULT_INDEX));
+    with_arguments.iter().for_each(|path| converter.leave_out(path, "set `falcoctl.config.artifact`"));
     if has_own_index {
         converter.leave_out(
             "falcoctl.config.indexes",

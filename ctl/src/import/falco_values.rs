@@ -44,7 +44,11 @@ pub(super) fn convert(
             rest["fullfqdn"].take();
             let rest = Section { path: path.to_owned(), ..Section::root(&rest) };
             converter.leave_out_rest(&rest, &json!({"else": "`falcosidekick.enabled` is false"}));
-        } else if rest["ingress"]["enabled"] == true || !is_unset(&rest["redis"]["storageClass"]) {
+        } else if rest["user"].as_str().is_some_and(|user| user != "admin:admin")
+            || [&rest["ingress"]["enabled"], &rest["existingSecret"], &rest["redis"]["storageClass"]]
+                .iter()
+                .any(|it| !is_unset(it))
+        {
             converter.leave_out(path, "`falcosidekick.webui.enabled` is false");
         }
     }
@@ -264,8 +268,10 @@ fn notifications(
     let extra = config["extraEnv"].take();
     let extra = extra.as_array().into_iter().flatten().filter_map(|it| Some((text(&it["name"]), value(it)?)));
     let mut first = falcosidekick::environment(variables, converter);
-    // Other variables, such as those for a proxy, are passed to the aggregators.
-    merge(&mut first, falcosidekick::environment(extra.collect(), &mut Converter::new(Path::new(""))));
+    let (of_outputs, others) = extra.partition(|(name, _)| falcosidekick::is_of_output(name));
+    merge(&mut first, falcosidekick::environment(of_outputs, converter));
+    // Unknown ones, such as those for a proxy, are passed to the aggregators.
+    merge(&mut first, falcosidekick::environment(others, &mut Converter::new(Path::new(""))));
     if is_chart {
         config["existingSecret"].take();
     }
@@ -296,6 +302,9 @@ fn notifications(
     let has_own = values.get("aggregator.config.receivers").is_some();
     if has_receivers && has_own {
         converter.leave_out("falcosidekick.config", "`aggregator.config.receivers` replaces its outputs");
+    } else if has_receivers && values.get("falcosidekick.enabled").is_none() {
+        converter
+            .leave_out("falcosidekick.enabled", "its outputs get alerts, unlike with Falco; set it to true or false");
     }
     for section in Section::root(&converted).children() {
         if has_receivers && !has_own || !["route", "receivers"].contains(&&*section.path) {

@@ -83,6 +83,11 @@ fn only_environment(variables: Vec<(String, String)>, converter: &mut Converter)
     source.context("found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL")
 }
 
+/// Returns whether the name of a variable begins like those of an output, so that it is not meant for anything else.
+pub(super) fn is_of_output(variable: &str) -> bool {
+    rules(&TABLE["outputs"]).any(|(output, _)| variable.to_ascii_lowercase().starts_with(&output.replace('.', "_")))
+}
+
 /// Puts variables into the structure of the YAML file.
 pub(super) fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> Value {
     let mut paths: Vec<String> = rules(&TABLE["general"]).map(|(name, _)| name.to_owned()).collect();

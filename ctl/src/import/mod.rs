@@ -98,7 +98,9 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
         }
     }
     if program.as_deref() == Some("aggregator") {
-        converted["notes"] = converter.notes().map(|note| format!("Helm values of Falco: {note}")).collect();
+        let own = config["notes"].as_array().into_iter().flatten().cloned();
+        converted["notes"] =
+            own.chain(converter.notes().map(|note| format!("Helm values of Falco: {note}").into())).collect();
     }
     merge(&mut config, converted);
     if let Some(directory) = output_dir {

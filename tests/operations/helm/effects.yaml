@@ -99,3 +99,11 @@
   StatefulSet/falco-aggregator: [not gone]
 - {values: {nodeSelector: {kubernetes.io/arch: arm64}}, error: [images.architectures lacks arm64]}
 - {values: {falcosidekick: {webui: {redis: {storageClass: "-"}}}}, StatefulSet/falco-aggregator: ["storageClassName: ''"]}
+- values: {falcosidekick: {enabled: true, config: {extraEnv: [{name: SLACK_WEBHOOK_URL, value: "https://a"}, {name: HTTPS_PROXY, value: b}]}}}
+  aggregator: ["SLACK_WEBHOOK_URL: unknown variable", not HTTPS_PROXY]
+- {values: {falcosidekick: {enabled: true, webui: {enabled: false, user: "ann:b"}}}, aggregator: ["`falcosidekick.webui.enabled` is false"]}
+- {values: {falcosidekick: {config: {loki: {hostport: "http://a"}}}}, aggregator: ["falcosidekick.enabled: its outputs get alerts"]}
+- {values: {imageTag: a, aggregator: {config: {notes: [own note]}}}, aggregator: [own note, imageTag]}
+- values: {falcoctl: {artifact: {install: {args: [--plain-http, "shop-rules:1"]}, follow: {args: [--log-format=json]}}}}
+  agent: ["plain_http: true"]
+  aggregator: [falcoctl.artifact.install.args, not follow.args]

@@ -89,9 +89,13 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     let file = scratch.join("aggregator.yaml");
     texts(run_bounded(Command::new(aggregator).args(["check", "--config"]).arg(&file), LIMIT).unwrap());
     let config = fs::read_to_string(file).unwrap();
-    for text in
-        ["slack: this output gets no alerts: expected http", "elasticsearch: this", "api: not used", "receiver: teams"]
-    {
+    for text in [
+        "slack: this output gets no alerts: expected http",
+        "elasticsearch: this",
+        "api.admin_name: not used",
+        "admin_password_file",
+        "receiver: teams",
+    ] {
         assert!(config.contains(text), "{text}: {config}");
     }
     assert!(config.contains("name: loki"), "{config}");
