@@ -68,7 +68,13 @@ Environment=TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$(pgrep -P "$container")
 Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true
 END
 inside systemctl daemon-reload
+token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
+! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" || fail 'the certificate is not for this address'
+inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
+expect inside bash -c '</dev/tcp/127.0.0.1/8765'
+inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 follow install 'token create'
+expect has_alert 'tac /etc/shadow'
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
 inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 || fail 'the agent is exposed more than 3.0'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 || fail 'the aggregator is exposed more than 2.0'

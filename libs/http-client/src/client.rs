@@ -49,6 +49,8 @@ pub struct RequestError {
     pub retry_after: Option<Duration>,
     /// Whether the server may have processed the request all the same.
     pub may_have_arrived: bool,
+    /// Whether a server was reached, but the TLS handshake failed.
+    pub is_tls_error: bool,
     message: String,
 }
 
@@ -145,6 +147,7 @@ impl HttpClient {
         // In TLS 1.3 the client may send its request before the server rejects the client certificate.
         let is_rejected = matches!(tls_error, Some(TlsError::AlertReceived(_)));
         let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::of_tls(error)));
+        let is_tls_error = tls_error.is_some();
         let cause = tls_error.unwrap_or_else(|| cause.to_string());
         let route = self.proxies.route(error.url().unwrap_or(&self.url));
         RequestError {
@@ -152,6 +155,7 @@ impl HttpClient {
             retryable: true,
             retry_after: None,
             may_have_arrived: !(error.is_connect() || error.is_builder() || is_rejected),
+            is_tls_error,
             message: format!("failed to send request to {route}: {cause}"),
         }
     }
@@ -168,7 +172,7 @@ impl HttpClient {
         if !detail.is_empty() {
             message = format!("{message}: {detail}");
         }
-        RequestError { status: Some(status), retryable, retry_after, may_have_arrived, message }
+        RequestError { status: Some(status), retryable, retry_after, may_have_arrived, is_tls_error: false, message }
     }
 }
 
@@ -182,13 +186,14 @@ impl From<OptionError> for RequestError {
     /// A file that was readable at the start is not any more.
     fn from(error: OptionError) -> Self {
         let message = error.to_string();
-        Self { status: None, retryable: true, retry_after: None, may_have_arrived: false, message }
+        Self { status: None, retryable: true, retry_after: None, may_have_arrived: false, is_tls_error: false, message }
     }
 }
 
 /// Reads the body of a response. A longer one than any service sends is an error, so that no server can exhaust memory.
 pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
     let failed = |message: String| RequestError {
+        is_tls_error: false,
         status: None,
         retryable: true,
         retry_after: None,

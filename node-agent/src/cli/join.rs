@@ -53,6 +53,10 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     );
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
     let (server, name) = (&arguments.server, &config.node_name);
+    // The file of an attempt that is still waiting is replaced, because its address may be wrong.
+    let waiting = uplink.and_then(|uplink| Some(waiting_config(&uplink.join.as_ref()?.server, &tls)));
+    let is_waiting = waiting.is_some() && waiting == fs::read_to_string(file).ok() && !has_certificate(&tls, name);
+    let uplink = uplink.filter(|_| !is_waiting);
     let mut message = format!("joined as {name}");
     if uplink.is_none() || !has_certificate(&tls, name) {
         let token = arguments.token()?;
@@ -61,12 +65,9 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
             (Ok(_), Some(_)) => {}
             (Err(error), _) if is_temporary(&error) && uplink.is_none_or(|uplink| uplink.join.is_some()) => {
                 let configured = uplink.and_then(|uplink| Some(uplink.join.as_ref()?.token_file.clone()));
-                let token_file = configured.unwrap_or_else(|| Path::new(CERTIFICATES).join("token"));
-                write(&token_file, &token, 0o600)?;
+                write(&configured.unwrap_or_else(new_token_file), &token, 0o600)?;
                 if uplink.is_none() {
-                    let known = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, &tls);
-                    let join = format!("  join: {{server: {server:?}, token_file: {}}}\n", token_file.display());
-                    write(file, &(known + &join), 0o644)?;
+                    write(file, &waiting_config(server, &tls), 0o644)?;
                 }
                 message =
                     format!("not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can.");
@@ -76,8 +77,13 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     }
     writeln!(stdout(), "{message}")?;
     if Path::new(SYSTEMD).exists() {
-        let status = Command::new("systemctl").args(["enable", "--now", "tiercel-agent"]).status();
-        ensure!(status.context("failed to run systemctl")?.success(), "failed to start the service tiercel-agent");
+        for command in ["enable", if is_waiting { "restart" } else { "start" }] {
+            let status = Command::new("systemctl").args([command, "tiercel-agent"]).status();
+            ensure!(
+                status.context("failed to run systemctl")?.success(),
+                "failed to {command} the service tiercel-agent"
+            );
+        }
     }
     Ok(true)
 }
@@ -85,6 +91,10 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
 fn new_files() -> TlsFiles {
     let [ca, own] = ["ca.pem", "agent.pem"].map(|name| Path::new(CERTIFICATES).join(name));
     TlsFiles { ca, certificate: own.clone(), key: own }
+}
+
+fn new_token_file() -> PathBuf {
+    Path::new(CERTIFICATES).join("token")
 }
 
 impl Arguments {
@@ -99,8 +109,8 @@ impl Arguments {
 
 /// A conflict means that the aggregators have not noticed yet that the previous agent of this name is gone.
 fn is_temporary(error: &anyhow::Error) -> bool {
-    let status = error.downcast_ref::<RequestError>().map(|error| error.status);
-    status.is_some_and(|status| status.is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT))
+    let failed = error.downcast_ref::<RequestError>().filter(|error| !error.is_tls_error);
+    failed.is_some_and(|error| error.status.is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT))
 }
 
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
@@ -116,6 +126,12 @@ fn reachable(address: &str, server: &str) -> String {
         (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),
         _ => address.to_owned(),
     }
+}
+
+/// Returns a configuration with which the agent joins by itself.
+fn waiting_config(server: &str, tls: &TlsFiles) -> String {
+    let known = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, tls);
+    format!("{known}  join: {{server: {server:?}, token_file: {}}}\n", new_token_file().display())
 }
 
 fn new_config(aggregators: &[String], server: &str, TlsFiles { ca, certificate, key }: &TlsFiles) -> String {
