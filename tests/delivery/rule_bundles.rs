@@ -292,7 +292,11 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
                     "artifacts": ["falco-rules:5"], "mirror": format!("{address}/mirror"), "interval": "1s",
                     "credentials_file": fleet.scratch.join("credentials"),
                     "files": if name == "second" { json!(["falco_rules.yaml", "absent.yaml"]) } else { json!([]) },
+                    "at_start": name != "second",
                 });
+                if name == "second" {
+                    config["rules"]["switches"] = json!([{"disable": {"rule": "Absent", "tag": "absent"}}]);
+                }
             },
         )
         .unwrap()
@@ -327,12 +331,20 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     wait_for_state(&agent, "the last copy is active: failed to pull");
     fleet.check("sleep 3; tiercelctl agents list", "degraded");
 
-    let new = start_agent("second", Vec::new());
+    let mut new = start_agent("second", Vec::new());
     wait_for_state(&new, "the built-in rules are active: failed to pull");
     assert!(get(new.status(), "/rules").unwrap().1.contains("Sensitive file read by unexpected program"));
+    let mut doctor = Command::new(binary("tiercel-agent").unwrap());
+    let doctor = doctor.args(["doctor", "--config"]).arg(fleet.scratch.join("second/agent.yaml")).output().unwrap();
+    let table = String::from_utf8_lossy(&doctor.stdout);
+    assert!(table.contains("limited  rule artifacts") && table.contains("agent can capture"), "{doctor:?}");
     let _registry = start_registry();
     detect(&new, "Newer", &scope);
     wait_for_state(&new, "no artifact contains absent.yaml");
+    new.terminate().unwrap();
+    new.restart().unwrap();
+    wait_for_state(&new, "no artifact contains absent.yaml");
+    wait_for_state(&new, "no rule is named `Absent`, a switch has no effect: no rule has the tag `absent`");
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use super::exposition::{Family, counter, gauge, histogram};
 
-// As falco-exporter names it: a counter without `_total`.
 pub(super) const EXPORTS_EVENTS: Family =
     gauge("tiercel_aggregator_exports_events", "1 on the member that exports falco_events for the whole cluster.");
+// As falco-exporter names it: a counter without `_total`.
 pub(super) const FALCO_EVENTS: Family =
     counter("falco_events", "Alerts by the labels of falco-exporter. Priority 0 is emergency, 7 is debug.");
 

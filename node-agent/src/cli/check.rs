@@ -12,7 +12,8 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let config = arguments.load()?;
     check_certificates(&config)?;
-    let loaded = load_rules(&config)?;
+    let (loaded, pulled) = load_rules(&config)?;
+    pulled?;
     if loaded.report.errors().chain(loaded.report.warnings()).next().is_some() {
         writeln!(out, "{}", loaded.report)?;
     }

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use tiercel_agent::capture::{HookState, KernelOptions, KernelSource, RequiredSyscalls, Source};
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
+use tiercel_detection::LoadReport;
 
 use super::{ConfigArguments, stdout};
 
@@ -31,10 +32,10 @@ const RING_BYTES: u32 = 128 << 10;
 /// Prints a table with the hooks that the configured rules need. Returns false if the agent cannot capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
-    let loaded = super::load_rules(&config)?;
+    let (loaded, pulled) = super::load_rules(&config)?;
     let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
-    let rules = format!("{} of {} enabled", loaded.report.rules_enabled, loaded.report.rules_loaded);
-    let mut checks = vec![kernel(), btf(), locked_memory(), cgroup2(), processes(), check("rules", Status::Ok, rules)];
+    let mut checks = vec![kernel(), btf(), locked_memory(), cgroup2(), processes(), rules(&loaded.report)];
+    checks.extend(pulled.err().map(|error| check("rule artifacts", Status::Limited, format!("{error:#}"))));
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(calls));
     let out = &mut stdout();
@@ -105,6 +106,14 @@ fn processes() -> Check {
             Status::Limited,
             format!("processes of other users are not visible ({error}): ancestors are incomplete"),
         ),
+    }
+}
+
+fn rules(report: &LoadReport) -> Check {
+    let enabled = format!("{} of {} enabled", report.rules_enabled, report.rules_loaded);
+    match report.errors().count() {
+        0 => check("rules", Status::Ok, enabled),
+        errors => check("rules", Status::Limited, format!("{enabled}, {errors} errors: run `tiercel-agent check`")),
     }
 }
 

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use tiercel_agent::config::{Config, Format};
-use tiercel_agent::rules::{Artifacts, LoadedRules, load_for, recorded_by};
+use tiercel_agent::rules::{Artifacts, LoadedRules, Pulled, load_for, recorded_by};
 use tiercel_agent::{enrich, helper};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
@@ -89,10 +89,11 @@ impl ConfigArguments {
     }
 }
 
-/// Loads the configured rules. Artifacts of which the node has no copy are pulled.
-fn load_rules(config: &Config) -> anyhow::Result<LoadedRules> {
+/// Loads the rules that the agent would use. Artifacts of which the node has no copy are pulled, which can fail by itself.
+fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
     let pulled = config.rules.pull.clone().map(|pull| Artifacts::open(pull, config.state_directory()).get());
-    Ok(load_for(&config.rules, &pulled.transpose()?.unwrap_or_default(), recorded_by(&config.capture.source))?)
+    let (pulled, result) = pulled.unwrap_or((Pulled::Unused, Ok(())));
+    Ok((load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?, result))
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

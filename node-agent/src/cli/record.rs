@@ -95,7 +95,11 @@ fn parse_size(text: &str) -> Result<ByteSize, String> {
 fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
     let mut default = config.rules.clone();
     default.files.clear();
-    Ok([rules::load(&default)?.rules, super::load_rules(config)?.rules])
+    let (configured, pulled) = super::load_rules(config)?;
+    if let Err(error) = pulled {
+        tracing::warn!("a replay with the pulled rules may lack paths: {error:#}");
+    }
+    Ok([rules::load(&default)?.rules, configured.rules])
 }
 
 /// Returns a flag that SIGINT and SIGTERM set.

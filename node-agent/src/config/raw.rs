@@ -49,7 +49,7 @@ pub(super) struct RawRules {
     pub(super) skip_missing: bool,
     /// Load the built-in rules before `files`. Default: false.
     pub(super) builtin: bool,
-    pub(super) pull: RawPull,
+    pub(super) pull: Option<Located<RawPull>>,
     /// Enables and disables rules after all files are loaded. The last entry that selects a rule counts.
     pub(super) switches: Vec<Located<RawSwitch>>,
     /// Additions to the outputs of rules.
@@ -69,12 +69,12 @@ pub(super) struct RawRules {
 }
 
 /// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded before `rules.files`.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawPull {
     /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The built-in rules are active until there is a copy of
-    /// the first one.
-    pub(super) artifacts: Vec<Located<String>>,
+    /// the first one. Required; with `[]`, nothing is pulled.
+    pub(super) artifacts: Option<Vec<Located<String>>>,
     /// Names of the files in them to load, in this order. Default: all.
     pub(super) files: Vec<String>,
     /// Pull at each start, and not only if the node has no copy. Default: true.

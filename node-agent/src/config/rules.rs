@@ -23,14 +23,14 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
     RulesConfig {
         files: raw.files,
         builtin: raw.builtin,
-        pull: pull(raw.pull, document),
+        pull: raw.pull.and_then(|raw| pull(&raw, document)),
         options: LoadOptions {
             matching: match raw.matching {
                 None | Some(RawMatching::First) => Matching::First,
                 Some(RawMatching::All) => Matching::All,
             },
             minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
-            switches: raw.switches.into_iter().filter_map(|raw| switch(&raw, document)).collect(),
+            switches: raw.switches.iter().flat_map(|raw| switches(raw, document)).collect(),
             additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()
         },
@@ -41,10 +41,14 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
     }
 }
 
-fn pull(raw: RawPull, document: &mut Document) -> Option<PullConfig> {
-    let RawPull { artifacts: texts, files, at_start, interval, mirror, credentials_file, ca_file, plain_http } = raw;
+fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
+    let RawPull { artifacts: texts, files, at_start, interval, mirror, credentials_file, ca_file, plain_http } =
+        raw.value.clone();
+    if texts.is_none() {
+        document.error(raw, "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled");
+    }
     let mut artifacts = Vec::new();
-    for text in &texts {
+    for text in texts.iter().flatten() {
         match Reference::parse(&text.value, mirror.as_deref()) {
             Some(reference) => artifacts.push(reference),
             None => document.error(text, "expected a name such as falco-rules:5, HOST/NAME:TAG or HOST/NAME@DIGEST"),
@@ -56,17 +60,17 @@ fn pull(raw: RawPull, document: &mut Document) -> Option<PullConfig> {
     (!config.artifacts.is_empty()).then_some(config)
 }
 
-fn switch(raw: &Located<RawSwitch>, document: &mut Document) -> Option<Switch> {
+/// As in Falco, an entry with a rule and a tag applies to both.
+fn switches(raw: &Located<RawSwitch>, document: &mut Document) -> Vec<Switch> {
     let RawSwitch { enable, disable } = &raw.value;
-    let selector = match enable.as_ref().xor(disable.as_ref()) {
-        Some(RawSelector { rule: Some(rule), tag: None }) => Selector::Name(rule.clone()),
-        Some(RawSelector { rule: None, tag: Some(tag) }) => Selector::Tag(tag.clone()),
-        Some(_) | None => {
-            document.error(raw, "expected either `enable` or `disable`, with either `rule` or `tag`");
-            return None;
-        }
-    };
-    Some(Switch { selector, enabled: enable.is_some() })
+    let selectors =
+        |RawSelector { rule, tag }: &RawSelector| [rule.clone().map(Selector::Name), tag.clone().map(Selector::Tag)];
+    let selectors = enable.as_ref().xor(disable.as_ref()).into_iter().flat_map(selectors).flatten();
+    let switches: Vec<_> = selectors.map(|selector| Switch { selector, enabled: enable.is_some() }).collect();
+    if switches.is_empty() {
+        document.error(raw, "expected either `enable` or `disable`, with `rule` or `tag`");
+    }
+    switches
 }
 
 fn addition(RawAddition { rule, source, tags, text, fields, formatted_fields }: RawAddition) -> Addition {

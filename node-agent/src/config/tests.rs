@@ -47,6 +47,15 @@ rules: {public_keys: [KEY]}";
 }
 
 #[test]
+fn settings_of_rules_that_would_do_nothing_are_errors() {
+    check_errors(&[
+        ("rules: {pull: {mirror: harbor.example.org}}", "expected `artifacts`"),
+        ("rules: {switches: [{disable: {}}]}", "with `rule` or `tag`"),
+    ]);
+    assert_eq!(parse("rules: {pull: {artifacts: [], interval: 1h}}").unwrap().rules.pull, None);
+}
+
+#[test]
 fn all_errors_are_reported_at_once() {
     let text = "\
 rules: {matching: frist, minimum_priorty: debug}

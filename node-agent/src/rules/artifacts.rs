@@ -1,7 +1,7 @@
 //! Pulls rules from OCI registries, and keeps a copy on the node.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 use tiercel_oci::{Artifact, Reference, Registry};
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::files::{self, Pulled, one_line};
 use crate::config::PullConfig;
@@ -41,6 +41,8 @@ pub struct Artifacts {
     directory: Option<PathBuf>,
     /// By repository, with the tag or digest that was requested.
     copies: BTreeMap<String, (String, Artifact)>,
+    /// The directory has older copies.
+    is_unsaved: bool,
 }
 
 impl Artifacts {
@@ -48,16 +50,14 @@ impl Artifacts {
     pub fn open(config: PullConfig, directory: Option<PathBuf>) -> Self {
         let saved = directory.as_ref().and_then(|directory| fs::read(directory.join(FILE_NAME)).ok());
         let copies = saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        Self { config, directory, copies }
+        Self { config, directory, copies, is_unsaved: false }
     }
 
-    /// Returns the files of the copies, or else pulls them without saving them. It blocks.
-    pub fn get(mut self) -> anyhow::Result<Pulled> {
-        if self.files().is_none() {
-            self.directory = None;
-            runtime()?.block_on(self.pull())?;
-        }
-        Ok(self.files().map_or(Pulled::Missing, Pulled::Files))
+    /// Returns the files of the copies, or else pulls them without saving them, and why any are missing. It blocks.
+    pub fn get(mut self) -> (Pulled, anyhow::Result<()>) {
+        let pulled = if self.files().is_none() { runtime().map(|it| it.block_on(self.pull())) } else { Ok(Ok(())) };
+        let result = pulled.unwrap_or_else(|error| Err(error.into())).and(self.check_files());
+        (self.files().map_or(Pulled::Missing, Pulled::Files), result)
     }
 
     /// Starts a thread that pulls. The receiver has the files of the copies, and is notified after each attempt.
@@ -74,6 +74,7 @@ impl Artifacts {
         let mut retry = RETRY_MIN;
         loop {
             let result = if is_due { self.pull().await } else { Ok(()) };
+            let result = result.and(self.save()).and(self.check_files());
             let files = self.files();
             let active = if files.is_some() { "the last copy is" } else { "the built-in rules are" };
             report_problem(COMPONENT, result.as_ref().err().map(|error| format!("{active} active: {error:#}")));
@@ -127,10 +128,15 @@ impl Artifacts {
         }
         if new.copies != self.copies {
             self.check(&new)?;
-            *self = new;
-            self.save();
+            *self = Self { is_unsaved: true, ..new };
+            for (repository, (version, artifact)) in &self.copies {
+                info!(repository, version, digest = artifact.digest, "pulled rules");
+            }
         }
-        result?;
+        result
+    }
+
+    fn check_files(&self) -> anyhow::Result<()> {
         let files = self.files().unwrap_or_default();
         for name in &self.config.files {
             ensure!(files.iter().any(|file| file.name == format!("pulled/{name}")), "no artifact contains {name}");
@@ -146,17 +152,13 @@ impl Artifacts {
         error.map_or(Ok(()), |error| Err(anyhow!("the pulled rules are invalid: {}", one_line(error))))
     }
 
-    fn save(&self) {
-        for (repository, (version, artifact)) in &self.copies {
-            info!(repository, version, digest = artifact.digest, "pulled rules");
-        }
-        let write = |directory: &Path| {
-            fs::create_dir_all(directory)?;
-            atomic_file::replace(&directory.join(FILE_NAME), &serde_json::to_vec(&self.copies)?, Durability::Synced)
-        };
-        if let Some(Err(error)) = self.directory.as_deref().map(write) {
-            warn!(%error, "failed to save the pulled rules for the next start");
-        }
+    fn save(&mut self) -> anyhow::Result<()> {
+        let Some(directory) = self.directory.as_ref().filter(|_| self.is_unsaved) else { return Ok(()) };
+        let (path, bytes) = (directory.join(FILE_NAME), serde_json::to_vec(&self.copies)?);
+        let written =
+            fs::create_dir_all(directory).and_then(|()| atomic_file::replace(&path, &bytes, Durability::Synced));
+        self.is_unsaved = written.is_err();
+        written.with_context(|| format!("failed to write {} for the next start", path.display()))
     }
 
     /// Reads the credentials for each attempt, because they can expire.
@@ -203,6 +205,7 @@ fn credentials(text: &str, host: &str) -> Option<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
 
     #[test]
     fn credentials_are_those_of_the_host() {
@@ -214,5 +217,19 @@ mod tests {
             assert_eq!(credentials(text, "docker.io"), Some(("ann".to_owned(), "a:b,c".to_owned())), "{text}");
             assert_eq!(credentials(text, "ghcr.io"), None, "{text}");
         }
+    }
+
+    #[test]
+    fn copies_are_saved_as_soon_as_the_disk_allows() {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path().join("state");
+        let config = Config::parse("agent.yaml", "rules: {pull: {artifacts: ['falco-rules:5']}}", [], "a").unwrap();
+        let mut artifacts = Artifacts::open(config.rules.pull.unwrap(), Some(directory.clone()));
+        artifacts.is_unsaved = true;
+        fs::write(&directory, "").unwrap();
+        assert!(artifacts.save().unwrap_err().to_string().contains(FILE_NAME));
+        fs::remove_file(&directory).unwrap();
+        artifacts.save().unwrap();
+        assert!(directory.join(FILE_NAME).exists());
     }
 }

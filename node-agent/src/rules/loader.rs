@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::rule::{Code, FileReport};
+use tiercel_detection::rule::{Code, FileReport, Selector};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::{Bundle, BundleFile};
 use tracing::warn;
@@ -250,11 +250,12 @@ impl RuleLoader {
         for diagnostic in loaded.report.warnings() {
             warn!(warning = one_line(diagnostic), "rule has a warning");
         }
-        for switch in self.config.options.switches.iter().filter(|_| self.pulled != Pulled::Pending) {
-            if !loaded.rules.rules().iter().any(|rule| switch.selector.selects(&rule.name, &rule.tags)) {
-                warn!(selector = ?switch.selector, "a switch of rules has no effect: it selects no rule");
-            }
-        }
+        // Rules that stand in for pulled ones have other names.
+        let has_its_rules = !matches!(self.pulled, Pulled::Pending | Pulled::Missing);
+        let selectors = self.config.options.switches.iter().map(|switch| &switch.selector).filter(|_| has_its_rules);
+        let selects =
+            |selector: &Selector| loaded.rules.rules().iter().any(|rule| selector.selects(&rule.name, &rule.tags));
+        let unused_switches = selectors.filter(|selector| !selects(selector)).cloned().collect();
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
         let active_errors = load_errors(&loaded.report);
@@ -269,7 +270,16 @@ impl RuleLoader {
         let without_plugin = without_plugin(&loaded.report);
         let lacks_owners = loaded.report.warnings().any(|warning| warning.code == Code::NoKubernetesApi);
         let files = loaded.digests.clone();
-        self.status = RulesStatus { files, errors, active_errors, enabled, inventory, without_plugin, lacks_owners };
+        self.status = RulesStatus {
+            files,
+            errors,
+            active_errors,
+            enabled,
+            inventory,
+            without_plugin,
+            lacks_owners,
+            unused_switches,
+        };
         loaded
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn read(sources: &[String], registry: &RegistryArguments) -> an
     let mut all = Vec::new();
     for source in sources {
         let path = Path::new(source);
-        let is_official = !source.contains('/') && source.contains([':', '@']);
+        let is_official = is_official(source);
         let is_remote = (is_official || source.starts_with("oci://")) && !path.exists();
         let files = match Reference::parse(source, None).filter(|_| is_remote) {
             Some(reference) => {
@@ -64,6 +64,11 @@ async fn pull(reference: &Reference, arguments: Option<&RegistryArguments>) -> a
     let artifact = tiercel_oci::pull(reference, &registry).await?;
     message(&format!("pulled {}", artifact.digest));
     Ok(artifact.files)
+}
+
+/// Returns whether a text is a short name of the Falco project, such as `falco-rules:5`, and not a path.
+fn is_official(source: &str) -> bool {
+    !source.contains('/') && source.contains([':', '@'])
 }
 
 /// Follows symbolic links, of which a mounted ConfigMap consists.
@@ -95,4 +100,13 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
     ensure!(!text.trim().is_empty(), "{} is empty", path.display());
     let name = path.file_name().filter(|name| *name != "-").unwrap_or("rules.yaml".as_ref());
     Ok([(name.to_string_lossy().into_owned(), text)].into())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn short_names_have_a_version_and_no_directory() {
+        let sources = ["falco-rules:5", "falco-rules@sha256:1f", "falco-rules", "rules/a:1"];
+        assert_eq!(sources.map(super::is_official), [true, true, false, false]);
+    }
 }
