@@ -323,7 +323,7 @@ install_system_files() { # install_system_files ARCHITECTURE
   rm -rf "$system" "$system.new"
   mkdir -p "$system.new/var/lib/dpkg/status.d"
   # It contains the copyright file of libgcc-s1.
-  runtime=$(apt-cache depends "libgcc-s1:$1" | grep -o -m 1 'gcc-[0-9]*-base')
+  runtime=$(grep -o -m 1 'gcc-[0-9]*-base' <<<"$(apt-cache depends "libgcc-s1:$1")")
   (
     cd "$system.new"
     apt-get download -qq -o APT::Sandbox::User=root {base-files,busybox-static,libc6,libgcc-s1,"$runtime"}:"$1" ca-certificates tzdata
