@@ -2,10 +2,15 @@
 # A Kubernetes cluster with one node on this machine, in a network namespace of its own, for `make test-cluster`:
 #   cluster.sh start    start it and print the path of a file with the environment variables for its clients
 #   cluster.sh stop     stop it and delete its data
+# With IPV6=1, the node, the pods and the Services have only IPv6 addresses.
 set -euo pipefail
 
 readonly here=/tmp/tiercel-kubernetes network=tiercel-kubernetes
-readonly outside=10.213.0.1 node=10.213.0.2
+if [ -n "${IPV6:-}" ]; then
+  readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pods=fd00:214::/64 services=fd00:96::/112 any=::
+else
+  readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pods=10.214.0.0/24 services=10.96.0.0/16 any=0.0.0.0
+fi
 tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
 export PATH=$tools/bin:$PATH KUBECONFIG=$here/admin.conf CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
 
@@ -32,13 +37,13 @@ wait_until() { # wait_until WHAT COMMAND...
 make_network() {
   ip netns add "$network"
   ip link add tk-outside type veth peer name eth0 netns "$network"
-  ip addr add "$outside/30" dev tk-outside
+  ip addr add dev tk-outside "$outside/${link[0]}" "${link[@]:1}"
   ip link set tk-outside up
-  inside ip addr add "$node/30" dev eth0
+  inside ip addr add dev eth0 "$node/${link[0]}" "${link[@]:1}"
   inside ip link set eth0 up
   inside ip link set lo up
   inside ip route add default via "$outside"
-  inside sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.route_localnet=1
+  inside sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.all.route_localnet=1
 }
 
 configure() {
@@ -46,13 +51,14 @@ configure() {
   cat >"$here/kubeadm.yaml" <<EOF
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
-localAPIEndpoint: {advertiseAddress: $node}
+localAPIEndpoint: {advertiseAddress: "$node"}
 nodeRegistration: {name: node-1}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: $(kubelet --version | cut -d' ' -f2)
 certificatesDir: $here/pki
+networking: {serviceSubnet: "$services"}
 EOF
   kubeadm init phase certs all --config "$here/kubeadm.yaml" >"$here/kubeadm.log" 2>&1
   kubeadm init phase kubeconfig all --config "$here/kubeadm.yaml" --kubeconfig-dir "$here" >>"$here/kubeadm.log" 2>&1
@@ -60,7 +66,7 @@ EOF
   cat >"$here/cni/bridge.conflist" <<EOF
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {"type": "bridge", "bridge": "pods", "isGateway": true, "ipMasq": true, "hairpinMode": true,
-   "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.214.0.0/24"}]], "routes": [{"dst": "0.0.0.0/0"}], "dataDir": "$here/addresses"}},
+   "ipam": {"type": "host-local", "ranges": [[{"subnet": "$pods"}]], "routes": [{"dst": "$any/0"}], "dataDir": "$here/addresses"}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 EOF
   cat >"$here/containerd.toml" <<EOF
@@ -83,7 +89,7 @@ apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 authentication: {x509: {clientCAFile: $here/pki/ca.crt}}
 cgroupDriver: cgroupfs
-clusterDNS: [$node]
+clusterDNS: ["$node"]
 clusterDomain: cluster.local
 containerRuntimeEndpoint: unix://$CONTAINERD_ADDRESS
 enforceNodeAllocatable: []
@@ -110,7 +116,7 @@ start_control_plane() {
   local pki=$here/pki
   run etcd etcd --data-dir "$here/etcd" --unsafe-no-fsync
   run apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" --secure-port 6443 \
-    --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range 10.96.0.0/16 \
+    --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$services" \
     --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" --tls-private-key-file "$pki/apiserver.key" \
     --kubelet-client-certificate "$pki/apiserver-kubelet-client.crt" \
     --kubelet-client-key "$pki/apiserver-kubelet-client.key" --kubelet-preferred-address-types InternalIP \
@@ -145,7 +151,7 @@ start_node() {
   run kubelet nsenter --mount --target "$(cat "$here/containerd.pid")" \
     kubelet --config "$here/kubelet.yaml" --kubeconfig "$here/kubelet.conf" --root-dir "$here/kubelet" \
     --hostname-override node-1 --node-ip "$node"
-  run proxy kube-proxy --kubeconfig "$here/admin.conf" --hostname-override node-1 --proxy-mode iptables \
+  run proxy kube-proxy --kubeconfig "$here/admin.conf" --hostname-override node-1 --proxy-mode iptables --bind-address "$any" \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
   wait_until node kubectl wait --for condition=Ready node/node-1 --timeout 1s
 }
@@ -202,5 +208,5 @@ case ${1:-} in
     echo "$here/env"
     ;;
   stop) stop ;;
-  *) sed -n '2,4s/^# \?//p' "$0" >&2 && exit 2 ;;
+  *) sed -n '2,5s/^# \?//p' "$0" >&2 && exit 2 ;;
 esac

@@ -133,7 +133,7 @@ END
   serve traefik --providers.kubernetesingress --global.checknewversion=false --entrypoints.web.address=127.0.0.1:80 \
     --entrypoints.secure.address=127.0.0.1:443 --entrypoints.secure.http.tls
   expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
-  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org 'Read sensitive file untrusted'
+  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org 'Read sensitive file untrusted' falco.httpOutput
   browse http://alerts.example.org 'Logins need HTTPS'
   kubectl annotate storageclass directory storageclass.kubernetes.io/is-default-class=true
   helm uninstall falco -n falco

@@ -1,8 +1,8 @@
-// Opens the web UI in Chromium, logs in as admin if PASSWORD is set, and waits for a text: log-in.mjs URL TEXT
+// Opens the web UI in Chromium, logs in as admin if PASSWORD is set, and waits for texts: log-in.mjs URL TEXT [TEXT-OF-PAGE-CLUSTER]
 import { execSync } from "node:child_process";
 import { chromium } from "../../aggregator/web/node_modules/playwright-core/index.mjs";
 
-const [url, text] = process.argv.slice(2);
+const [url, text, textOfCluster] = process.argv.slice(2);
 const { PASSWORD, NEW_PASSWORD, SCREENSHOTS } = process.env;
 const browser = await chromium.launch({
   executablePath: execSync("command -v chromium").toString().trim(),
@@ -20,7 +20,14 @@ if (NEW_PASSWORD) {
   await page.fill("[name=password]", NEW_PASSWORD);
   await page.click("[type=submit]");
 }
-await page.getByText(text).first().waitFor();
-console.log(`${page.url()} shows: ${text}`);
-if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${url.replace(/\W+/g, "-")}.png` });
+async function see(text) {
+  await page.getByText(text).first().waitFor();
+  console.log(`${page.url()} shows: ${text}`);
+  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${page.url().replace(/\W+/g, "-")}.png` });
+}
+await see(text);
+if (textOfCluster) {
+  await page.goto(`${url}/cluster`);
+  await see(textOfCluster);
+}
 await browser.close();

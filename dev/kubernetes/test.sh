@@ -3,7 +3,8 @@
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards. Without, it starts a cluster on
 # this machine with the images of `make packages`, and adds the tests that need access to the node, and those in falco.sh. There,
-# TESTS can select from `chart members falco`, or be `release` for the results of `make release`.
+# TESTS can select from `chart members falco`, or be `release` for the results of `make release`. With IPV6=1, that
+# cluster has no IPv4; then select `chart` or `members`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
@@ -60,6 +61,29 @@ test_owners() {
   expect has_owner shop
   expect has_owner report
   kubectl -n "$namespace" delete deployment/shop cronjob/report
+}
+
+nodes_with_agents() {
+  kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent -o 'jsonpath={..matchFields[0].values[0]}' |
+    xargs -n 1 | sort | xargs | grep -x "$1"
+}
+
+test_nodes() {
+  step 'put an agent on a tainted node, but none on Windows, Fargate or another architecture'
+  local name os architecture compute
+  while read -r name os architecture compute; do
+    kubectl create -f - <<<"{apiVersion: v1, kind: Node, spec: {taints: [{key: dedicated, effect: NoSchedule}]}, metadata: {name: $name,
+      labels: {test: nodes, kubernetes.io/os: $os, kubernetes.io/arch: $architecture, eks.amazonaws.com/compute-type: $compute}}}"
+  done <<'END'
+windows windows amd64 ec2
+mainframe linux s390x ec2
+fargate linux amd64 fargate
+tainted linux amd64 ec2
+END
+  expect nodes_with_agents 'node-1 tainted'
+  [ "$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.status.desiredNumberScheduled}')" = 2 ]
+  kubectl delete nodes --selector test=nodes
+  expect nodes_with_agents node-1
 }
 
 test_changes() {
@@ -198,6 +222,7 @@ in_new_cluster() {
 test_chart() {
   kubectl create namespace "$namespace"
   test_installation
+  test_nodes
   test_owners
   test_lost_volume
   test_changes

@@ -128,9 +128,14 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
         let script = format!("pkill -{signal} -P $(pgrep -P {} tiercel-helper) tiercel-files", agent.pid());
         assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
     };
-    signal_workers("STOP");
-    shell.run("true </etc/hosts");
-    let late = fields(2);
-    signal_workers("CONT");
-    assert!(late["proc.fdopencount"].is_null() && late["evt.is_incomplete"] == true, "{late}");
+    // Another lookup can take the stopped worker first. A new one then answers this one in time.
+    let mut alerts = (2..12).map(|number| {
+        signal_workers("STOP");
+        shell.run("true </etc/hosts");
+        let fields = fields(number);
+        signal_workers("CONT");
+        assert_eq!(fields["proc.fdopencount"].is_null(), fields["evt.is_incomplete"] == true, "{fields}");
+        fields
+    });
+    assert!(alerts.any(|fields| fields["proc.fdopencount"].is_null()), "no lookup has timed out");
 }
