@@ -31,7 +31,10 @@ const DEBT_MAX: Duration = Duration::from_secs(1);
 /// Shorter than an outage that raises an alert, so that a single timeout does not.
 const LOSS_SHOWN: Duration = Duration::from_secs(10);
 
-static POOL: Mutex<Pool> = Mutex::new(Pool { idle: Vec::new(), stuck: Vec::new(), paid_at: None, uses_threads: false });
+/// After this time the supervisor gets another chance, because the machine may only have been busy.
+const RETRY: Duration = Duration::from_secs(20);
+
+static POOL: Mutex<Pool> = Mutex::new(Pool { idle: Vec::new(), stuck: Vec::new(), paid_at: None, failed_at: None });
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
@@ -42,8 +45,8 @@ struct Pool {
     stuck: Vec<(&'static str, u32, Worker)>,
     /// When the slow lookups so far are within the budget.
     paid_at: Option<Instant>,
-    /// Whether the supervisor has failed to start the newest worker.
-    uses_threads: bool,
+    /// When the supervisor has failed to start the newest worker, which is a thread instead.
+    failed_at: Option<Instant>,
 }
 
 /// Lets workers run these lookups from now on. Must be called before the agent drops its privileges.
@@ -54,7 +57,10 @@ pub(crate) fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
 
 fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
-    pool().uses_threads = process.is_err();
+    let failed_before = std::mem::replace(&mut pool().failed_at, process.is_err().then(Instant::now));
+    if failed_before.is_some() && process.is_ok() {
+        pool().idle.clear();
+    }
     process.ok().or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
 }
 
@@ -66,6 +72,10 @@ fn pool() -> MutexGuard<'static, Pool> {
 }
 
 impl Pool {
+    fn take_idle(&mut self) -> Option<Worker> {
+        self.idle.pop().filter(|_| self.failed_at.is_none_or(|failed_at| failed_at.elapsed() < RETRY))
+    }
+
     fn admits(&self, name: &str, subject: u32) -> bool {
         let mut stuck = self.stuck.iter().filter(|(stuck, ..)| *stuck == name);
         stuck.clone().count() < STUCK_MAX
@@ -93,7 +103,7 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     }
 
     fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
-        let idle = pool().idle.pop();
+        let idle = pool().take_idle();
         // An idle worker may have been killed.
         let workers = idle.into_iter().chain(std::iter::once_with(new_worker).flatten());
         let mut results = workers.map(|worker| (worker.call(self, request, TIMEOUT), worker));
@@ -121,7 +131,7 @@ pub(crate) fn reset_budget() {
 /// Updates the component `lookups`.
 pub(crate) fn report_health() {
     let stuck = Vec::from_iter(pool().stuck.iter().map(|(name, ..)| *name).collect::<BTreeSet<_>>()).join(", ");
-    let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running) && !pool().uses_threads;
+    let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running) && pool().failed_at.is_none();
     let problem = if stuck.is_empty() {
         (!has_supervisor)
             .then(|| "tiercel-helper does not answer, so getent cannot be used; restart the agent".to_owned())

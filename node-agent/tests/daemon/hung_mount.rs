@@ -124,18 +124,28 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     shell.run("true </etc/hosts");
     assert!(fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(), "{}", fields(1));
 
-    let signal_workers = |signal: &str| {
-        let script = format!("pkill -{signal} -P $(pgrep -P {} tiercel-helper) tiercel-files", agent.pid());
-        assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
-    };
-    // Another lookup can take the stopped worker first. A new one then answers this one in time.
-    let mut alerts = (2..12).map(|number| {
-        signal_workers("STOP");
-        shell.run("true </etc/hosts");
-        let fields = fields(number);
-        signal_workers("CONT");
+    // The accounts are read again after a second. If that lookup takes the stopped worker, a new one answers ours in time.
+    let find = format!("workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)", agent.pid());
+    let mut alerts = (1..=10).map(|round| {
+        shell.run(&format!("{find}; sleep 1; true </etc/hosts"));
+        fields(2 * round);
+        shell.run("kill -STOP $workers; true </etc/hosts");
+        let fields = fields(2 * round + 1);
+        shell.run("kill -CONT $workers");
         assert_eq!(fields["proc.fdopencount"].is_null(), fields["evt.is_incomplete"] == true, "{fields}");
         fields
     });
     assert!(alerts.any(|fields| fields["proc.fdopencount"].is_null()), "no lookup has timed out");
+}
+
+#[test]
+fn helper_that_was_slow_is_used_again() {
+    let Some((mut shell, folder, _mounts)) = prepare() else { return };
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let is_missed = || agent.get("/readyz").contains("tiercel-helper does not answer");
+    shell.run(&format!("helper=$(pgrep -P {} tiercel-helper)", agent.pid()));
+    shell.run("kill -STOP $helper; kill -KILL $(pgrep -P $helper); mkdir link/a");
+    agent.wait("the state names the helper", is_missed);
+    shell.run("kill -CONT $helper; sleep 20; mkdir link/b");
+    agent.wait("a process does the lookups", || !is_missed());
 }
