@@ -12,7 +12,7 @@ rules:
   skip_missing: false               # run without files that do not exist, and report them
   builtin: false                    # load the built-in rules too, before the files
   # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry instead, see docs/fleet-rules.md
-  switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Read *"}}]
+  switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Sensitive file *"}}]
   append_output: []                 # such as [{source: syscall, text: "cwd=%proc.cwd", fields: [proc.exepath]}]
   matching: first                   # first: one alert per event, as in Falco; all: one per matching rule
   minimum_priority: debug

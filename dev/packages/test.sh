@@ -75,6 +75,8 @@ expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 follow install 'token create'
 expect has_alert 'tac /etc/shadow'
+inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" | grep 'the token was not used'
+refused 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
 inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 || fail 'the agent is exposed more than 3.0'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 || fail 'the aggregator is exposed more than 2.0'

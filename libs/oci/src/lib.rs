@@ -82,7 +82,7 @@ impl Reference {
     /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, followed by `:TAG` or `@DIGEST`. `mirror`
     /// replaces the host `ghcr.io`, and can have a path.
     pub fn parse(text: &str, mirror: Option<&str>) -> Option<Self> {
-        let text = text.trim_start_matches("oci://");
+        let text = Some(text.trim_start_matches("oci://")).filter(|text| !text.contains("://"))?;
         let short = text.split([':', '@']).next()?;
         let address = match short.strip_suffix("-rules").filter(|_| !text.contains('/')) {
             None => text.to_owned(),
@@ -237,6 +237,7 @@ mod tests {
             ("example.org/team/shop-rules:1", "https://example.org/v2/team/shop-rules/ 1"),
             ("k8saudit:0.16", ""),
             ("example.org/", ""),
+            ("https://example.org/a:1", ""),
         ] {
             let found =
                 Reference::parse(text, None).map(|it| format!("{} {}", it.repository(false).unwrap(), it.version));

@@ -17,6 +17,7 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     if loaded.report.errors().chain(loaded.report.warnings()).next().is_some() {
         writeln!(out, "{}", loaded.report)?;
     }
+    loaded.warnings().try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
     let aggregators = config.uplink.as_ref().map_or("none".to_owned(), |uplink| uplink.aggregators.join(", "));
     writeln!(out, "configuration: ok")?;
     writeln!(out, "  node          {}", config.node_name)?;

@@ -35,6 +35,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let (loaded, pulled) = super::load_rules(&config)?;
     let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
     let mut checks = vec![kernel(), btf(), locked_memory(), cgroup2(), processes(), rules(&loaded.report)];
+    checks.extend(loaded.warnings().map(|warning| check("rules", Status::Limited, warning)));
     checks.extend(pulled.err().map(|error| check("rule artifacts", Status::Limited, format!("{error:#}"))));
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(calls));

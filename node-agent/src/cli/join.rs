@@ -11,6 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles};
 use tiercel_agent::uplink::{self, has_certificate};
+use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 
 use super::{ConfigArguments, stdout};
@@ -48,7 +49,7 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let uplink = config.uplink.as_ref();
     ensure!(
         uplink.is_some() || !file.exists(),
-        "{} has no `uplink`; add it, or move the file away to get a new one",
+        "{} has no `uplink`; add it, or move the file away and omit --config to get a new one",
         file.display()
     );
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
@@ -74,6 +75,14 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
             }
             (Err(error), _) => return Err(error),
         }
+    } else {
+        let (file, own) = (tls.certificate.display(), fs::read_to_string(&tls.ca).unwrap_or_default());
+        let of_token = arguments.token().ok().and_then(|token| split_token(&token).1);
+        ensure!(
+            of_token.is_none_or(|ca| shares_a_ca(&own, &ca)),
+            "this host belongs to another cluster; remove {file} and the key `uplink` first"
+        );
+        message = format!("{file} is still valid for {name}, so the token was not used");
     }
     writeln!(stdout(), "{message}")?;
     if Path::new(SYSTEMD).exists() {
@@ -91,6 +100,12 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
 fn new_files() -> TlsFiles {
     let [ca, own] = ["ca.pem", "agent.pem"].map(|name| Path::new(CERTIFICATES).join(name));
     TlsFiles { ca, certificate: own.clone(), key: own }
+}
+
+/// Compares two lists of certificates in PEM.
+fn shares_a_ca(first: &str, second: &str) -> bool {
+    let bare = |text: &str| text.split_whitespace().collect::<String>();
+    bare(second).split_inclusive("-----ENDCERTIFICATE-----").any(|certificate| bare(first).contains(certificate))
 }
 
 fn new_token_file() -> PathBuf {

@@ -82,7 +82,7 @@ pub(super) struct RawPull {
     /// Time between checks for updates. Default: 0s, never.
     pub(super) interval: Option<TimeSpan>,
     /// Replaces `ghcr.io`, such as `harbor.example.org/ghcr`.
-    pub(super) mirror: Option<String>,
+    pub(super) mirror: Option<Located<String>>,
     /// Docker's `config.json`, or `HOST,USER,PASSWORD`. Default: the variable FALCOCTL_REGISTRY_AUTH_BASIC.
     pub(super) credentials_file: Option<PathBuf>,
     /// CA certificates to trust instead of those of the system, PEM.

@@ -47,9 +47,12 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     if texts.is_none() {
         document.error(raw, "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled");
     }
+    if let Some(mirror) = mirror.as_ref().filter(|mirror| mirror.value.contains("://")) {
+        document.error(mirror, "expected HOST or HOST/PATH without a scheme; for HTTP, set `plain_http`");
+    }
     let mut artifacts = Vec::new();
     for text in texts.iter().flatten() {
-        match Reference::parse(&text.value, mirror.as_deref()) {
+        match Reference::parse(&text.value, mirror.as_ref().map(|mirror| &*mirror.value)) {
             Some(reference) => artifacts.push(reference),
             None => document.error(text, "expected a name such as falco-rules:5, HOST/NAME:TAG or HOST/NAME@DIGEST"),
         }

@@ -50,6 +50,7 @@ rules: {public_keys: [KEY]}";
 fn settings_of_rules_that_would_do_nothing_are_errors() {
     check_errors(&[
         ("rules: {pull: {mirror: harbor.example.org}}", "expected `artifacts`"),
+        ("rules: {pull: {artifacts: [falco-rules], mirror: 'https://harbor'}}", "without a scheme"),
         ("rules: {switches: [{disable: {}}]}", "with `rule` or `tag`"),
     ]);
     assert_eq!(parse("rules: {pull: {artifacts: [], interval: 1h}}").unwrap().rules.pull, None);

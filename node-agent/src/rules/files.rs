@@ -12,7 +12,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tiercel_alert::Priority;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::rule::Diagnostic;
+use tiercel_detection::rule::{Diagnostic, Selector};
 use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
 
 use super::builtin;
@@ -38,9 +38,18 @@ pub struct LoadedRules {
     pub digests: Vec<FileDigest>,
     /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
     pub sha256: String,
+    /// A message for each switch that selects no rule.
+    pub unused_switches: Vec<String>,
 }
 
 impl LoadedRules {
+    /// Returns what makes valid rules detect less than the configuration suggests.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        let none = (self.report.rules_enabled == 0)
+            .then_some("no rule is enabled, so nothing is detected without a rule bundle");
+        none.into_iter().chain(self.unused_switches.iter().map(String::as_str))
+    }
+
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
         let mut document = self.rules.describe_conditions();
@@ -161,7 +170,13 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
     lines.extend((options.minimum_priority != Priority::Debug).then(|| options.minimum_priority.name().to_owned()));
     lines.extend((options.matching == Matching::All).then(|| "all".to_owned()));
     lines.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
-    LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()) }
+    let selects = |selector: &Selector| rules.rules().iter().any(|rule| selector.selects(&rule.name, &rule.tags));
+    let unused = options.switches.iter().map(|switch| &switch.selector).filter(|selector| !selects(selector));
+    let unused_switches = Vec::from_iter(unused.map(|selector| match selector {
+        Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
+        Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
+    }));
+    LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()), unused_switches }
 }
 
 pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {

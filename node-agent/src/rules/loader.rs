@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::rule::{Code, FileReport, Selector};
+use tiercel_detection::rule::{Code, FileReport};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::{Bundle, BundleFile};
 use tracing::warn;
@@ -252,10 +252,7 @@ impl RuleLoader {
         }
         // Rules that stand in for pulled ones have other names.
         let has_its_rules = !matches!(self.pulled, Pulled::Pending | Pulled::Missing);
-        let selectors = self.config.options.switches.iter().map(|switch| &switch.selector).filter(|_| has_its_rules);
-        let selects =
-            |selector: &Selector| loaded.rules.rules().iter().any(|rule| selector.selects(&rule.name, &rule.tags));
-        let unused_switches = selectors.filter(|selector| !selects(selector)).cloned().collect();
+        let unused_switches = if has_its_rules { loaded.unused_switches.clone() } else { Vec::new() };
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
         let active_errors = load_errors(&loaded.report);

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use serde_json::{Value, json};
-use tiercel_detection::rule::Selector;
 use tiercel_health::State;
 
 use super::files::FileDigest;
@@ -42,8 +41,8 @@ pub(super) struct RulesStatus {
     pub(super) without_plugin: usize,
     /// Whether rules use owners or namespaces of pods, although the agent does not ask the Kubernetes API for them.
     pub(super) lacks_owners: bool,
-    /// The switches that select no rule.
-    pub(super) unused_switches: Vec<Selector>,
+    /// A message for each switch that selects no rule.
+    pub(super) unused_switches: Vec<String>,
 }
 
 impl RulesStatus {
@@ -73,10 +72,7 @@ impl RulesStatus {
         // Hosts without pods often share their rules with a cluster, and miss nothing.
         let lacks_owners = self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
         parts.extend(lacks_owners.then(|| "rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned()));
-        parts.extend(self.unused_switches.iter().map(|selector| match selector {
-            Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
-            Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
-        }));
+        parts.extend(self.unused_switches.clone());
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
         } else if errors > 0 || self.without_plugin > 0 || lacks_owners || !self.unused_switches.is_empty() {

@@ -510,6 +510,18 @@ fn all_configuration_errors_are_reported() {
 }
 
 #[test]
+fn check_and_doctor_warn_of_switches_that_disable_everything_or_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("agent.yaml");
+    fs::write(&config, "rules: {switches: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}").unwrap();
+    for command in ["check", "doctor"] {
+        let output = agent_command(&[command, "--config"]).arg(&config).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("no rule is enabled") && text.contains("no rule has the tag `absent`"), "{text}");
+    }
+}
+
+#[test]
 fn unknown_command_exits_with_2() {
     let output = agent_command(&["dance"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
