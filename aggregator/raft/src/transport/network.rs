@@ -14,18 +14,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
-use tiercel_proto::v1::raft_client::RaftClient;
-use tiercel_tls::ConnectError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 
 use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{Member, NodeId, RaftError, Snapshot, TypeConfig, Vote};
 use crate::protocol::wire::{SNAPSHOT_CHUNK_BYTES, SnapshotHeader, decode};
 use crate::transport::append_limit::AppendLimit;
-use crate::transport::peers::Peers;
+use crate::transport::peers::{Peers, Traffic};
 
 /// Pause before an unreachable peer is contacted again. A restarted peer waits up to this long for its first entry.
 const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
@@ -45,42 +42,30 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Connection {
-        let idle = self.peers.idle_client(member);
         Connection {
             target,
             member: member.clone(),
             peers: self.peers.clone(),
             append_limit: AppendLimit::new(),
-            reachable: idle.is_some().then_some(true),
-            client: idle.map_or_else(|| self.peers.client(member), Ok),
+            is_reachable: true,
         }
     }
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        if let (Some(true), Ok(client)) = (self.reachable, &self.client) {
-            self.peers.give_back(&self.member, client.clone());
-        }
-    }
-}
-
-/// Connection to one peer.
+/// The requests of one task of openraft to one peer.
 #[derive(Debug)]
 pub(crate) struct Connection {
     target: NodeId,
     member: Member,
     peers: Peers,
-    /// An invalid address is kept as an error, so that the peer counts as unreachable and this node continues.
-    client: Result<RaftClient<Channel>, ConnectError>,
-    reachable: Option<bool>,
+    is_reachable: bool,
     append_limit: AppendLimit,
 }
 
 /// Method of the gRPC service. Both methods have the same signature.
 #[derive(Debug, Clone, Copy)]
 enum Call {
-    AppendEntries,
+    AppendEntries(Traffic),
     Vote,
 }
 
@@ -99,7 +84,7 @@ impl Connection {
         let answer = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
         match answer {
             Ok(Ok(body)) => {
-                self.note(true, None);
+                self.note(None);
                 let result: Result<T, RaftError> =
                     decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
                 result.map_err(|error| RemoteError::new_with_node(self.target, self.member.clone(), error).into())
@@ -107,7 +92,7 @@ impl Connection {
             Ok(Err(error)) => Err(self.lost(error)),
             Err(_) => Err(RPCError::Timeout(openraft::error::Timeout {
                 action: match call {
-                    Call::AppendEntries => RPCTypes::AppendEntries,
+                    Call::AppendEntries(_) => RPCTypes::AppendEntries,
                     Call::Vote => RPCTypes::Vote,
                 },
                 id: self.peers.local_node.node,
@@ -117,14 +102,14 @@ impl Connection {
         }
     }
 
-    async fn send(&mut self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
-        let client = match &mut self.client {
-            Ok(client) => client,
-            Err(error) => return Err(WireError::new(ErrorCode::Unavailable, error.to_string())),
-        };
+    async fn send(&self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
+        let traffic = if let Call::AppendEntries(traffic) = call { traffic } else { Traffic::Other };
+        // With an invalid address, the peer counts as unreachable and this node continues.
+        let client = self.peers.shared_client(&self.member.raft, traffic);
+        let mut client = client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
         let request = v1::RaftRequest { body };
         let response = match call {
-            Call::AppendEntries => client.append_entries(request).await,
+            Call::AppendEntries(_) => client.append_entries(request).await,
             Call::Vote => client.vote(request).await,
         };
         response.map(|response| response.into_inner().body).map_err(|status| WireError::from(&status))
@@ -132,20 +117,19 @@ impl Connection {
 
     /// Records a failed call. The returned error makes openraft pause before it contacts the peer again.
     fn lost(&mut self, error: WireError) -> RpcError {
-        self.note(false, Some(&error));
+        self.note(Some(&error));
         RPCError::Unreachable(Unreachable::new(&error))
     }
 
     /// Logs when a peer becomes unreachable or reachable. Repeated failures are logged at debug level only.
-    fn note(&mut self, reachable: bool, error: Option<&WireError>) {
+    fn note(&mut self, error: Option<&WireError>) {
         let peer = self.target;
         let address = &self.member.raft;
-        match (self.reachable.replace(reachable), error) {
-            (Some(false), Some(error)) => debug!(%error, peer, address, "peer is still unreachable"),
-            (Some(true) | None, Some(error)) => warn!(%error, peer, address, "peer unreachable"),
-            (Some(false), None) => info!(peer, address, "peer reachable again"),
-            (None, None) => info!(peer, address, "connected to peer"),
-            (Some(true), None) => {}
+        match (std::mem::replace(&mut self.is_reachable, error.is_none()), error) {
+            (false, Some(error)) => debug!(%error, peer, address, "peer is still unreachable"),
+            (true, Some(error)) => warn!(%error, peer, address, "peer unreachable"),
+            (false, None) => info!(peer, address, "peer reachable again"),
+            (true, None) => {}
         }
     }
 }
@@ -159,7 +143,8 @@ impl RaftNetwork<TypeConfig> for Connection {
         self.append_limit
             .begin(request.entries.len() as u64)
             .map_err(|entries| RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(entries)))?;
-        let result = self.call(Call::AppendEntries, &request, option).await;
+        let traffic = if request.entries.is_empty() { Traffic::Other } else { Traffic::Entries };
+        let result = self.call(Call::AppendEntries(traffic), &request, option).await;
         match &result {
             Ok(_) => self.append_limit.succeed(),
             // The next `begin` counts this timeout, as it does when openraft cancels the append.

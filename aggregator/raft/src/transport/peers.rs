@@ -1,5 +1,5 @@
-//! Connections to the other members. Raft messages, snapshots and other requests use separate connections, so that
-//! large transfers do not delay heartbeats.
+//! Connections to the other members. They outlive their requests, because a handshake with another region takes longer than the
+//! deadline of a vote. Log entries and snapshots have connections of their own, so that they delay nothing else.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,45 +24,34 @@ use crate::protocol::types::{Member, NodeId};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
 use crate::transport::local_node::LocalNode;
 
-/// Maximum number of idle connections per peer. It is sufficient for the concurrent reads of a busy cluster.
-const IDLE_CLIENTS_MAX: usize = 8;
+/// What a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Traffic {
+    Entries,
+    /// Votes, heartbeats and forwarded requests. The probes keep it open.
+    Other,
+}
+
+type Clients = BTreeMap<(String, Traffic), RaftClient<Channel>>;
 
 /// Client for requests to other members.
 #[derive(Debug, Clone)]
 pub struct Peers {
     pub(crate) local_node: LocalNode,
     tls: ClientTls,
-    /// Connections for requests other than Raft messages and snapshots, by address.
-    clients: Arc<Mutex<BTreeMap<String, RaftClient<Channel>>>>,
-    /// Idle connections for Raft messages, by address.
-    idle: Arc<Mutex<BTreeMap<String, Vec<RaftClient<Channel>>>>>,
+    /// By address.
+    clients: Arc<Mutex<Clients>>,
 }
 
 impl Peers {
     /// Creates a client without any connections.
     pub fn new(local_node: LocalNode, tls: ClientTls) -> Self {
-        Self { local_node, tls, clients: Arc::default(), idle: Arc::default() }
+        Self { local_node, tls, clients: Arc::default() }
     }
 
     /// Creates a separate connection, which is opened at the first request.
     pub(crate) fn client(&self, member: &Member) -> Result<RaftClient<Channel>, ConnectError> {
         client(&self.tls, &member.raft)
-    }
-
-    /// Returns an idle connection, if there is one. A leader that confirms its leadership for a read needs a connection
-    /// to each peer, and a TLS handshake would take longer than the request.
-    pub(crate) fn idle_client(&self, member: &Member) -> Option<RaftClient<Channel>> {
-        let mut idle = self.idle.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        idle.get_mut(&member.raft)?.pop()
-    }
-
-    /// Returns a working connection to the pool of idle connections.
-    pub(crate) fn give_back(&self, member: &Member, client: RaftClient<Channel>) {
-        let mut idle = self.idle.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let idle = idle.entry(member.raft.clone()).or_default();
-        if idle.len() < IDLE_CLIENTS_MAX {
-            idle.push(client);
-        }
     }
 
     /// Forwards batches to the leader, which responds after they are committed and applied.
@@ -76,7 +65,7 @@ impl Peers {
         let Ok(body) = self.local_node.seal_stored(id, &member, &batches.to_vec()) else {
             return Err(ProposeError::Busy);
         };
-        let Ok(mut client) = self.shared_client(&member.raft) else {
+        let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
         match call(deadline, body, |request| client.propose(request)).await {
@@ -99,7 +88,7 @@ impl Peers {
         let Ok(body) = self.local_node.seal_stored(id, &member, &heartbeats.to_vec()) else {
             return Err(ProposeError::Busy);
         };
-        let Ok(mut client) = self.shared_client(&member.raft) else {
+        let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
         call(deadline, body, |request| client.report_heartbeats(request)).await.unwrap_or(Err(ProposeError::Unknown))
@@ -115,7 +104,7 @@ impl Peers {
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
         let (id, member) = leader;
         let Ok(body) = self.local_node.seal_stored(id, &member, action) else { return Err(ProposeError::Busy) };
-        let Ok(mut client) = self.shared_client(&member.raft) else {
+        let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
         match call(deadline, body, |request| client.user_action(request)).await {
@@ -136,7 +125,7 @@ impl Peers {
     ) -> Result<Outcome, OperationError> {
         let (id, member) = leader;
         let body = self.local_node.seal(id, &member, request).map_err(OperationError::unreachable)?;
-        let mut client = self.shared_client(&member.raft).map_err(OperationError::unreachable)?;
+        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(OperationError::unreachable)?;
         match call(deadline, body, |request| client.change_membership(request)).await {
             Ok(answer) => answer,
             Err(error) if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) => {
@@ -151,7 +140,7 @@ impl Peers {
     pub(crate) async fn read_index(&self, leader: (NodeId, Member), deadline: Duration) -> Result<u64, OperationError> {
         let (id, member) = leader;
         let body = self.local_node.seal(id, &member, &()).map_err(OperationError::unreachable)?;
-        let mut client = self.shared_client(&member.raft).map_err(OperationError::unreachable)?;
+        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(OperationError::unreachable)?;
         call(deadline, body, |request| client.read_index(request)).await.map_err(OperationError::unreachable)?
     }
 
@@ -163,7 +152,7 @@ impl Peers {
         deadline: Duration,
     ) -> Result<(), WireError> {
         let body = self.local_node.seal(node, member, &())?;
-        let mut client = self.shared_client(&member.raft).map_err(unavailable)?;
+        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(unavailable)?;
         call(deadline, body, |request| client.timeout_now(request)).await
     }
 
@@ -174,7 +163,7 @@ impl Peers {
         request: &PeerInfoRequest,
         deadline: Duration,
     ) -> Result<(PeerInfo, Duration), WireError> {
-        let mut client = self.shared_client(address).map_err(unavailable)?;
+        let mut client = self.shared_client(address, Traffic::Other).map_err(unavailable)?;
         let asked_at = Instant::now();
         let mut request = Request::new(v1::RaftRequest { body: request.encode() });
         request.set_timeout(deadline);
@@ -182,14 +171,15 @@ impl Peers {
         Ok((PeerInfo::decode(&answer.body)?, asked_at.elapsed()))
     }
 
-    fn shared_client(&self, address: &str) -> Result<RaftClient<Channel>, ConnectError> {
+    pub(crate) fn shared_client(&self, address: &str, traffic: Traffic) -> Result<RaftClient<Channel>, ConnectError> {
         let mut clients = self.clients.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        if let Some(client) = clients.get(address) {
+        let key = (address.to_owned(), traffic);
+        if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
         let client = client(&self.tls, address)?;
         // The map needs no limit, because a cluster has only a few addresses over its lifetime.
-        clients.insert(address.to_owned(), client.clone());
+        clients.insert(key, client.clone());
         Ok(client)
     }
 }
