@@ -5,7 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    agents, alerts, cluster, config, findings, login, notifications, receivers, routes, rules, silences, users,
+    agents, alerts, cluster, config, findings, login, notifications, receivers, revocations, routes, rules, silences,
+    users,
 };
 use crate::output::{Format, Output};
 
@@ -47,7 +48,7 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List, show, add and remove agents.
+    /// List, show, add, remove and revoke agents.
     #[command(subcommand, alias = "agent")]
     Agents(agents::AgentsCommand),
     /// Search, show and follow alerts.
@@ -59,6 +60,11 @@ enum Command {
     /// List and test receivers, and retry their notifications.
     #[command(subcommand, alias = "receivers")]
     Receiver(receivers::ReceiverCommand),
+    /// Revoke client certificates.
+    #[command(subcommand, alias = "client")]
+    Clients(revocations::ClientsCommand),
+    /// List the agents and clients whose certificates were revoked.
+    Revocations,
     /// Show the rules of the agents, and distribute new ones.
     #[command(subcommand, alias = "rule")]
     Rules(rules::RulesCommand),
@@ -99,6 +105,10 @@ impl Cli {
         match &self.command {
             Command::Agents(command) => agents::run(&client()?, command, output).await,
             Command::Alerts(command) => alerts::run(&client()?, command, output).await,
+            Command::Clients(revocations::ClientsCommand::Revoke(arguments)) => {
+                revocations::revoke_client(&client()?, arguments).await
+            }
+            Command::Revocations => revocations::list(&client()?, output).await,
             Command::Cluster(command) => cluster::run(connection, command, output).await,
             Command::Receiver(command) => receivers::run(&client()?, command, output).await,
             Command::Rules(command) => rules::run(connection, command, output).await,

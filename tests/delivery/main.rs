@@ -8,6 +8,7 @@ mod fallback;
 mod flood;
 mod harness;
 mod no_quorum;
+mod revocation;
 mod rule_bundles;
 mod storm;
 mod tls;

@@ -16,7 +16,7 @@ use crate::server::endpoint::{Endpoint, route};
 use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config, explain, export, findings,
-    notes, notifications, processes, receivers, rules, search, session, sso, status, stream, users, views,
+    notes, notifications, processes, receivers, revocations, rules, search, session, sso, status, stream, users, views,
 };
 use crate::{ApiError, auth};
 
@@ -97,6 +97,7 @@ fn agents() -> Vec<Endpoint> {
         route(POST, "/agents", "Join as agent", Public, agent_tokens::join),
         route(GET, "/agents/{name}", "Get agent", Read, agents::show),
         route(DELETE, "/agents/{name}", "Remove agent", ManageAgents, agents::remove),
+        route(POST, "/agents/{name}/revoke", "Revoke agent", ManageAgents, revocations::revoke_agent),
         route(GET, "/agent-tokens", "List agent tokens", ManageAgents, agent_tokens::list),
         route(POST, "/agent-tokens", "Create agent token", ManageAgents, agent_tokens::create),
         route(DELETE, "/agent-tokens/{id}", "Revoke agent token", ManageAgents, agent_tokens::revoke),
@@ -120,6 +121,8 @@ fn cluster() -> Vec<Endpoint> {
         route(GET, "/status", "Get status", Read, status::status).obeying_scope(),
         route(GET, "/counters", "Get counters", Read, status::counters),
         route(GET, "/audit", "Get audit log", Read, audit::list),
+        route(GET, "/revocations", "List revocations", Read, revocations::list),
+        route(POST, "/clients/{name}/revoke", "Revoke client", ManageUsers, revocations::revoke_client),
         route(GET, "/config", "Get configuration", ManageConfig, config::show),
         route(POST, "/config", "Apply configuration", ManageConfig, config::apply),
         route(GET, "/config/versions", "List configuration versions", Read, config::versions),

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{error, info};
 
-use super::session::Session;
+use super::session::{Session, check_revocation};
 use super::submit::AlertSubmitter;
 
 /// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the rest is for its skipped
@@ -68,9 +68,10 @@ impl Ingest for Service {
         request: Request<Streaming<v1::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         // Agents are identified by their certificate, never by a name in a message.
-        let node: Arc<str> = peer(&request)?.identity.name().into();
+        let agent = peer(&request)?.clone();
+        check_revocation(&self.submitter.cluster, &agent)?;
         let (sender, responses) = mpsc::channel(RESPONSES_WAITING_MAX);
-        let session = Session::new(self.submitter.clone(), node, sender);
+        let session = Session::new(self.submitter.clone(), agent, sender);
         tokio::spawn(session.run(request.into_inner(), self.stop.clone()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
@@ -81,7 +82,13 @@ impl Ingest for Service {
     ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
         let agent = peer(&request)?.identity.name().to_owned();
         let ca = self.agent_ca.as_ref().ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
-        let certificate = ca.issue(&agent, &request.get_ref().signing_request);
+        let cluster = &self.submitter.cluster;
+        // A member that is cut off must not give a thief a certificate that is newer than the revocation.
+        cluster.catch_up().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        // In this order, so that a revocation in between is not taken for an old one.
+        let revoked_at = cluster.read(|state| state.revocations().get(Role::Agent, &agent).map(|it| it.at));
+        check_revocation(cluster, peer(&request)?)?;
+        let certificate = ca.issue(&agent, &request.get_ref().signing_request, revoked_at);
         let certificate = certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;
         info!(agent, "renewed certificate");
         Ok(Response::new(v1::RenewCertificateResponse { certificate }))

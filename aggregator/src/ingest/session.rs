@@ -1,6 +1,5 @@
 //! The stream of one agent: batches are submitted as they arrive and answered in the same order.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -10,8 +9,9 @@ use tiercel_alert::Text;
 use tiercel_proto::envelope::{Generation, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::v1;
-use tiercel_raft::{Admitted, ProposeError};
+use tiercel_raft::{Admitted, Cluster, ProposeError};
 use tiercel_state::{AgentReport, BatchReply, HeartbeatReport};
+use tiercel_tls::Peer;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -40,6 +40,7 @@ type Requests = Streaming<v1::ForwardRequest>;
 /// One connected agent.
 pub(super) struct Session {
     submitter: AlertSubmitter,
+    peer: Peer,
     node: Text,
     responses: mpsc::Sender<Response>,
     unanswered: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
@@ -63,10 +64,11 @@ struct Address {
 }
 
 impl Session {
-    pub(super) fn new(submitter: AlertSubmitter, node: Arc<str>, responses: mpsc::Sender<Response>) -> Self {
+    pub(super) fn new(submitter: AlertSubmitter, peer: Peer, responses: mpsc::Sender<Response>) -> Self {
         Self {
             submitter,
-            node,
+            node: peer.identity.name().into(),
+            peer,
             responses,
             unanswered: FuturesOrdered::new(),
             members: v1::Members::default(),
@@ -102,6 +104,8 @@ impl Session {
     async fn serve(&mut self, mut requests: Requests, stop: CancellationToken) -> Result<(), Status> {
         let mut ended = false;
         let mut membership = self.submitter.membership();
+        let mut revocations = self.submitter.cluster.revocations_version();
+        revocations.mark_changed();
         while !ended || !self.unanswered.is_empty() {
             tokio::select! {
                 Some(response) = self.unanswered.next(), if !self.unanswered.is_empty() => {
@@ -112,6 +116,10 @@ impl Session {
                 () = stop.cancelled(), if !ended => ended = true,
                 // An idle agent must learn about new members before all members that it knows are replaced.
                 Ok(()) = membership.changed() => self.send_members(),
+                Ok(()) = revocations.changed() => {
+                    // As stopped, it can join again at once.
+                    check_revocation(&self.submitter.cluster, &self.peer).inspect_err(|_| self.record_heartbeat(true))?;
+                }
                 request = requests.next(), if !ended && self.unanswered.len() < UNANSWERED_BATCHES_MAX => {
                     match request {
                         Some(Ok(request)) => self.handle(request)?,
@@ -215,6 +223,15 @@ impl Session {
         );
         Ok(())
     }
+}
+
+/// Agents take this code for a revocation, and try to join again.
+pub(super) fn check_revocation(cluster: &Cluster, Peer { identity, not_before, address }: &Peer) -> Result<(), Status> {
+    if cluster.read(|state| state.revocations().contains(identity, *not_before)) {
+        warn!(agent = identity.name(), %address, "refused a revoked certificate");
+        return Err(Status::permission_denied("the certificate of this agent is revoked; join again with a new token"));
+    }
+    Ok(())
 }
 
 /// A response, with details for the counters.

@@ -17,3 +17,6 @@ pub(crate) const FURTHER_NODES_FORMAT: u32 = 3;
 
 /// Since this format, the reports of agents have the states of their components.
 pub const AGENT_HEALTH_FORMAT: u32 = 3;
+
+/// Since this format, certificates can be revoked.
+pub const REVOCATIONS_FORMAT: u32 = 3;

@@ -52,6 +52,7 @@ pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates, HeartbeatReport,
 };
+pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage};
 pub use fleet::rule_sets::{RuleSet, RuleSets};
 pub use format::AGENT_HEALTH_FORMAT;

@@ -5,8 +5,8 @@ use tiercel_alert::Text;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, NewConfig, NewStatus, Note, NotificationId, RuleSet,
-    Silence, View,
+    AccountChange, AgentTokenChange, BundleChange, Change, NewConfig, NewRevocation, NewStatus, Note, NotificationId,
+    RuleSet, Silence, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,4 +61,5 @@ pub enum UserAction {
     /// Adds a change to the audit log that was made outside the replicated state, such as a backup.
     Record(Change),
     ChangeBundles(BundleChange),
+    Revoke(NewRevocation),
 }

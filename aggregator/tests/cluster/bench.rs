@@ -12,6 +12,7 @@ use tiercel_aggregator::agents;
 use tiercel_aggregator::dispatch::{self, Dispatch, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator_config::{Config, CurrentConfig, SharedConfig, sync};
+use tiercel_api::AgentCa;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request, Validity};
 use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
@@ -22,6 +23,8 @@ use tiercel_raft::{
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, PendingPolicy, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
@@ -50,6 +53,9 @@ pub(crate) struct Bench {
     triggers: SnapshotTriggers,
     /// Shortest and longest election timeout.
     pub(crate) election_timeout: Range<Duration>,
+    pub(crate) heartbeat: Duration,
+    /// Added to each request between members.
+    pub(crate) round_trip: Duration,
     /// Time without a heartbeat after which an agent is offline.
     pub(crate) offline_after: Duration,
     /// Whether nodes have a history. Those with an archive always have one.
@@ -100,6 +106,8 @@ impl Bench {
             // A vote must reach two disks within the shortest timeout less half of the longest one, which takes long on
             // a busy machine.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
+            heartbeat: Duration::from_millis(150),
+            round_trip: Duration::ZERO,
             offline_after: Duration::from_secs(60),
             has_history: false,
             nodes: BTreeMap::new(),
@@ -194,8 +202,15 @@ impl Bench {
         {
             let _entered = runtime.enter();
             let member = &self.members[&id];
-            cluster.serve_peers(listener(&member.raft), &credentials, Arc::new(submitter.clone()));
-            drop(ingest::serve(submitter.clone(), listener(&member.ingest), &credentials, None, stop.clone()));
+            cluster.serve_peers(
+                slow_listener(&member.raft, self.round_trip),
+                &credentials,
+                Arc::new(submitter.clone()),
+            );
+            let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
+            let files = KeyPairFiles { certificate: certificate.clone(), key };
+            let ca = Some(Arc::new(AgentCa::load(&files, certificate, DEFAULT_TRUST_DOMAIN).unwrap()));
+            drop(ingest::serve(submitter.clone(), listener(&member.ingest), &credentials, ca, stop.clone()));
             agents::start(cluster.clone(), submitter.clone(), stop.clone());
         }
         if let Some(history) = &history {
@@ -418,7 +433,7 @@ impl Bench {
             data: self.data(id),
             members: if self.joined.contains(&id) { BTreeMap::new() } else { self.founders() },
             bootstrap: !self.joined.contains(&id),
-            heartbeat: Duration::from_millis(150),
+            heartbeat: self.heartbeat,
             election_timeout_min: self.election_timeout.start,
             election_timeout_max: self.election_timeout.end,
             snapshot: self.triggers,
@@ -492,6 +507,44 @@ fn listener(address: &str) -> tokio::net::TcpListener {
     let listener = TcpListener::bind(address).unwrap();
     listener.set_nonblocking(true).unwrap();
     tokio::net::TcpListener::from_std(listener).unwrap()
+}
+
+/// Returns a listener to which a proxy at this address forwards, as over a long distance.
+fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener {
+    if round_trip.is_zero() {
+        return listener(address);
+    }
+    let (near, far) = (listener(address), listener("127.0.0.1:0"));
+    let target = far.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = near.accept().await {
+            tokio::spawn(async move {
+                // The handshake of TCP.
+                tokio::time::sleep(round_trip).await;
+                let Ok(server) = tokio::net::TcpStream::connect(target).await else { return };
+                [&client, &server].iter().for_each(|socket| drop(socket.set_nodelay(true)));
+                let (client, server) = (client.into_split(), server.into_split());
+                tokio::join!(delay(client.0, server.1, round_trip / 2), delay(server.0, client.1, round_trip / 2));
+            });
+        }
+    });
+    far
+}
+
+async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, time: Duration) {
+    let (sender, mut parts) = tokio::sync::mpsc::channel(1_024);
+    tokio::spawn(async move {
+        let mut part = Vec::with_capacity(1 << 16);
+        while from.read_buf(&mut part).await.is_ok_and(|bytes| bytes > 0)
+            && sender.send((Instant::now() + time, part.split_off(0))).await.is_ok()
+        {}
+    });
+    while let Some((due, part)) = parts.recv().await {
+        tokio::time::sleep_until(due.into()).await;
+        if to.write_all(&part).await.is_err() {
+            break;
+        }
+    }
 }
 
 pub(crate) fn encode(state: &State) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run};
 
 /// So long that a busy machine does not blur the difference between no pause, one lease and the election timeout.
@@ -58,5 +59,18 @@ fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
         tokio::time::sleep(bench.election_timeout.end + Duration::from_millis(500)).await;
         let status = bench.node(moved).cluster.status();
         assert_eq!((status.leader, status.term), (None, bench.node(leader).cluster.status().term));
+    });
+}
+
+#[test]
+fn members_in_three_regions_elect_leaders_with_the_default_timeouts() {
+    run(async {
+        let mut bench = Bench::new(3);
+        (bench.round_trip, bench.heartbeat) = (Duration::from_millis(200), Duration::from_millis(250));
+        bench.election_timeout = Duration::from_secs(2)..Duration::from_secs(3);
+        bench.start_all().await;
+        bench.kill(bench.settle().await);
+        let mut agent = Agent::connect(&bench, bench.leader().await, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
     });
 }

@@ -16,4 +16,5 @@ mod quarantine;
 mod receiver;
 mod recovery;
 mod replication;
+mod revocation;
 mod silences;

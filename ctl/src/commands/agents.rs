@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use clap::Subcommand;
 use tiercel_rest::{Agent, AgentToken, AgentTokens, Agents, Component, Empty, NewAgentToken, TokenAdded};
 
+use super::revocations::{RevokeArguments, revoke_agent};
 use crate::client::{Client, segment};
 use crate::output::{Output, message, optional};
 use crate::table::Table;
@@ -34,6 +35,8 @@ pub(crate) enum AgentsCommand {
         #[arg(required = true)]
         names: Vec<String>,
     },
+    /// Revoke all certificates of an agent, also for open connections and renewals.
+    Revoke(RevokeArguments),
     /// Manage the tokens with which hosts join as agents.
     #[command(subcommand, alias = "tokens")]
     Token(AgentTokenCommand),
@@ -65,6 +68,7 @@ pub(crate) async fn run(client: &Client, command: &AgentsCommand, output: &mut O
         AgentsCommand::List { state } => list(client, state.as_deref(), output).await,
         AgentsCommand::Show { name } => show(client, name, output).await,
         AgentsCommand::Remove { names } => remove(client, names, output).await,
+        AgentsCommand::Revoke(arguments) => revoke_agent(client, arguments).await,
         AgentsCommand::Token(command) => run_token(client, command, output).await,
     }
 }

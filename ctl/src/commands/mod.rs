@@ -8,6 +8,7 @@ pub(crate) mod findings;
 pub(crate) mod login;
 pub(crate) mod notifications;
 pub(crate) mod receivers;
+pub(crate) mod revocations;
 pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod silences;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustls_pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -16,6 +16,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_stream::Stream;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::handshakes::Handshakes;
 use super::identity::Identity;
@@ -112,6 +113,8 @@ async fn admit<S>(
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub identity: Arc<Identity>,
+    /// Start of the validity of its certificate.
+    pub not_before: SystemTime,
     /// Remote address.
     pub address: SocketAddr,
 }
@@ -132,8 +135,8 @@ pub struct PeerStream {
 impl PeerStream {
     fn new(stream: TlsStream<TcpStream>, address: SocketAddr) -> Option<Self> {
         // The handshake requires a certificate with an identity.
-        let identity = identity_of(stream.get_ref().1.peer_certificates())?;
-        Some(Self { stream, peer: Peer { identity: Arc::new(identity), address } })
+        let (identity, not_before) = identity_of(stream.get_ref().1.peer_certificates())?;
+        Some(Self { stream, peer: Peer { identity: Arc::new(identity), not_before, address } })
     }
 }
 
@@ -181,8 +184,11 @@ impl AsyncWrite for PeerStream {
     }
 }
 
-/// Returns the identity of the client of an HTTPS connection, or `None` without a client certificate. The certificates
-/// are those of `ServerConnection::peer_certificates`, which are already verified.
-pub fn identity_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<Identity> {
-    Identity::from_certificate(certificates?.first()?).ok()
+/// Returns the identity of the client of an HTTPS connection and the start of the validity of its certificate, or `None` without
+/// one. The certificates are those of `ServerConnection::peer_certificates`, which are already verified.
+pub fn identity_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<(Identity, SystemTime)> {
+    let leaf = certificates?.first()?;
+    let seconds = X509Certificate::from_der(leaf).ok()?.1.validity().not_before.timestamp();
+    let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
+    Some((Identity::from_certificate(leaf).ok()?, not_before))
 }

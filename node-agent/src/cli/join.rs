@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles};
-use tiercel_agent::uplink::{self, has_certificate};
+use tiercel_agent::uplink::{self, has_certificate, is_revoked};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 
@@ -59,7 +59,11 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let is_waiting = waiting.is_some() && waiting == fs::read_to_string(file).ok() && !has_certificate(&tls, name);
     let uplink = uplink.filter(|_| !is_waiting);
     let mut message = format!("joined as {name}");
-    if uplink.is_none() || !has_certificate(&tls, name) {
+    let is_member = match uplink {
+        Some(uplink) => has_certificate(&tls, name) && !is_revoked(uplink).await,
+        None => false,
+    };
+    if !is_member {
         let token = arguments.token()?;
         match (uplink::join(server, &token, name, &tls).await, uplink) {
             (Ok(aggregators), None) => write(file, &new_config(&aggregators, server, &tls), 0o644)?,

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::join::{has_certificate, join};
+use super::join::{REVOKED, has_certificate, join};
 use super::state_machine::WINDOW_BATCHES_MAX;
 use super::worker::WorkerCommand;
 use crate::config::JoinConfig;
@@ -68,6 +68,8 @@ pub(super) struct Connection {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
+    /// The last attempt was refused for that reason.
+    pub(super) is_revoked: bool,
     pub(super) server_name: Option<String>,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
     /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle) is dropped.
@@ -101,8 +103,10 @@ impl Connection {
     }
 
     /// Joins the cluster if that is needed and configured, and loads the files again.
-    async fn credentials(&self) -> anyhow::Result<&Credentials> {
-        if let Some(config) = self.join.as_ref().filter(|config| !has_certificate(&self.files, &config.name)) {
+    async fn credentials(&self, is_revoked: bool) -> anyhow::Result<&Credentials> {
+        if let Some(config) =
+            self.join.as_ref().filter(|config| is_revoked || !has_certificate(&self.files, &config.name))
+        {
             let token = read_secret(&config.token_file).map_err(anyhow::Error::msg).context("failed to join")?;
             join(&config.server, &token, &config.name, &self.files).await.context("failed to join")?;
             tracing::info!(server = config.server, "joined the cluster");
@@ -118,16 +122,19 @@ impl Connection {
     }
 
     async fn open(
-        &self,
+        &mut self,
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        let tls = ClientTls::new(self.credentials().await.map_err(|error| Chain(&*error).to_string())?);
+        // Only every other attempt joins, because `tiercel-agent join` may have replaced the certificate.
+        let is_revoked = std::mem::take(&mut self.is_revoked);
+        let tls = ClientTls::new(self.credentials(is_revoked).await.map_err(|error| Chain(&*error).to_string())?);
         let connection = tls.connect(address, self.server_name.as_deref()).await;
         let channel = connection.map_err(|error| Chain(&error).to_string())?;
         let mut client = IngestClient::new(channel);
         let opened = tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
         let response = opened.map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
+        self.is_revoked = response.as_ref().is_err_and(|status| status.code() == REVOKED);
         Ok(response.map_err(|status| WireError::from(&status).to_string())?.into_inner())
     }
 

@@ -156,6 +156,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         credentials,
         files: config.tls,
         join: config.join,
+        is_revoked: false,
         server_name: config.server_name,
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),

@@ -2,16 +2,42 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use tiercel_certs::{SigningRequest, split_token};
 use tiercel_http_client::{HttpOptions, read_text};
+use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_rest::{AgentAdded, NewAgent, Secret};
-use tiercel_tls::{Credentials, Role, TlsFiles};
+use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tonic::Code;
+
+use crate::config::UplinkConfig;
+
+/// With this code, aggregators refuse the stream of an agent whose certificate is revoked.
+pub(super) const REVOKED: Code = Code::PermissionDenied;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the files contain a certificate with this name that aggregators accept.
 pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
     Credentials::load(tls.clone(), Role::Agent).is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
+}
+
+/// Returns whether one of the aggregators says that the certificate is revoked. The stream that it opens stays empty.
+pub async fn is_revoked(config: &UplinkConfig) -> bool {
+    let Ok(credentials) = Credentials::load(config.tls.clone(), Role::Agent) else { return false };
+    for address in &config.aggregators {
+        let Ok(channel) = ClientTls::new(&credentials).connect(address, config.server_name.as_deref()).await else {
+            continue;
+        };
+        let mut client = IngestClient::new(channel);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await;
+        if matches!(response, Ok(Err(status)) if status.code() == REVOKED) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Writes the certificates, and returns the addresses of the aggregators. `server` is the `host:port` of the API.

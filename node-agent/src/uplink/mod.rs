@@ -23,7 +23,7 @@ mod worker;
 pub use config::UplinkConfig;
 pub use fallback::Fallback;
 pub use handle::{StartError, UplinkHandle, start};
-pub use join::{has_certificate, join};
+pub use join::{has_certificate, is_revoked, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
 pub use spool::SpoolOptions;
 pub use worker::BundleExchange;

@@ -14,6 +14,7 @@ mod config;
 mod findings;
 mod notifications;
 mod processes;
+mod revocations;
 mod rules;
 mod search;
 mod silences;
@@ -39,6 +40,7 @@ pub use notifications::{
     ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
+pub use revocations::{NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
 pub use search::{
     Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram, PageQuery,

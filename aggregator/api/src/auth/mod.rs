@@ -12,6 +12,7 @@ mod token;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use actix_web::body::BoxBody;
 use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
@@ -35,7 +36,7 @@ pub(crate) use oidc::{Oidc, OidcLogin};
 pub(crate) use password::{Passwords, hash_password, is_too_short};
 pub(crate) use permission::Permission;
 use proxy::Proxies;
-pub(crate) use secret::{cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie};
+pub(crate) use secret::{cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256};
 pub use token::{Token, TokenError};
 
 use tiercel_aggregator_config::{ApiProxy, ApiSettings};
@@ -102,11 +103,21 @@ pub(crate) struct Principal {
     pub(crate) access: Access,
     /// Hash of the secret of a session, or of a token of a user.
     pub(crate) secret: Option<SecretHash>,
+    pub(crate) certificate: Option<Certificate>,
+}
+
+/// The identity in a client certificate, and the start of its validity.
+type Certificate = Arc<(Identity, SystemTime)>;
+
+fn is_revoked(api: &Api, certificate: &Certificate) -> bool {
+    let mut is_revoked = false;
+    api.view.read(&mut |state| is_revoked = state.revocations().contains(&certificate.0, certificate.1));
+    is_revoked
 }
 
 impl Principal {
     fn new(kind: AuthorKind, name: impl Into<Text>, access: Access) -> Self {
-        Self { author: Author::new(kind, name), access, secret: None }
+        Self { author: Author::new(kind, name), access, secret: None, certificate: None }
     }
 
     /// Whether the sender has a permission. A stolen token must not create another one or a user, which would remain
@@ -144,8 +155,8 @@ impl Principal {
             }
             // A proxy has authenticated the user.
             (None, AuthorKind::User) => enabled_access(api, user),
-            // Certificates and `api.tokens` are valid until the restart.
-            (None, _) => return true,
+            // `api.tokens` are valid until the restart.
+            (None, _) => return self.certificate.as_ref().is_none_or(|certificate| !is_revoked(api, certificate)),
         };
         access.as_ref() == Some(&self.access)
     }
@@ -183,8 +194,8 @@ pub(crate) type Sender = web::ReqData<Principal>;
 
 /// Keeps the identity of a connection for its requests. The TLS handshake has verified the certificate.
 pub(crate) fn record_peer(connection: &TlsConnection, data: &mut Extensions) {
-    if let Some(identity) = identity_of(connection.get_ref().1.peer_certificates()) {
-        data.insert(Arc::new(identity));
+    if let Some(certificate) = identity_of(connection.get_ref().1.peer_certificates()) {
+        data.insert(Certificate::new(certificate));
     }
 }
 
@@ -276,9 +287,16 @@ async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
     {
         return Ok(principal);
     }
-    let certificate = request.conn_data::<Arc<Identity>>().and_then(|identity| {
-        let access = Access { role: identity.client_role()?, scope: Text::default() };
-        Some(Principal::new(AuthorKind::Certificate, identity.name(), access))
+    let certificate = request.conn_data::<Certificate>();
+    if let Some(revoked) = certificate.filter(|certificate| is_revoked(api, certificate)) {
+        let peer = request.peer_addr().map(|peer| peer.to_string());
+        tracing::warn!(peer, client = revoked.0.name(), "refused a revoked certificate");
+        return Err(ApiError::Unauthorized { message: "the client certificate is revoked" });
+    }
+    let certificate = certificate.and_then(|certificate| {
+        let access = Access { role: certificate.0.client_role()?, scope: Text::default() };
+        let principal = Principal::new(AuthorKind::Certificate, certificate.0.name(), access);
+        Some(Principal { certificate: Some(certificate.clone()), ..principal })
     });
     certificate.map_or_else(
         || {

@@ -19,9 +19,9 @@ pub(crate) enum Permission {
     AddAlerts,
     /// Resend or discard notifications, retry them, and test receivers.
     ManageNotifications,
-    /// Add, change and remove users, and revoke their tokens.
+    /// Add, change and remove users, and revoke their tokens and client certificates.
     ManageUsers,
-    /// Remove agents, and create the tokens with which hosts join.
+    /// Remove and revoke agents, and create the tokens with which hosts join.
     ManageAgents,
     /// Add, change and remove members, and choose the leader.
     ManageMembers,

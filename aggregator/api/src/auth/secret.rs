@@ -40,7 +40,7 @@ pub(crate) fn parse_secret(text: &str) -> Option<(Text, SecretHash)> {
     Some((user.into(), sha256(text)))
 }
 
-fn sha256(text: &str) -> SecretHash {
+pub(crate) fn sha256(text: &str) -> SecretHash {
     let mut hash = SecretHash::default();
     hash.copy_from_slice(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
     hash

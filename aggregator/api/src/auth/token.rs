@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use ring::{hmac, rand};
 use tiercel_aggregator_config::ApiToken;
+use tiercel_state::SecretHash;
 use tiercel_tls::ClientRole;
+
+use super::secret::sha256;
 
 /// Shorter tokens could be guessed: the number of attempts is not limited.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -34,6 +37,8 @@ pub struct Token {
     pub(super) name: String,
     /// Determines the permissions.
     pub(super) role: ClientRole,
+    /// Recognizes the token in revocations.
+    pub(crate) hash: SecretHash,
     /// Random for each process, so that the time of a comparison reveals nothing about the token.
     key: hmac::Key,
     tag: hmac::Tag,
@@ -55,7 +60,7 @@ impl Token {
         let random = rand::SystemRandom::new();
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &random).expect("the system has randomness");
         let tag = hmac::sign(&key, token.as_bytes());
-        Self { name: name.to_owned(), role, key, tag }
+        Self { name: name.to_owned(), role, hash: sha256(token), key, tag }
     }
 
     #[cfg(any(test, feature = "testing"))]

@@ -1,10 +1,11 @@
 //! Issues certificates to agents: when a host joins, and again before they expire.
 
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::ensure;
 use tiercel_certs::{Ca, CertsError, KeyPairFiles, Request, Validity, token_with_ca};
+use tiercel_state::UnixMillis;
 use tiercel_tls::Role;
 
 /// Agents renew their certificate when 30 days are left. A host that was switched off for longer has to join again.
@@ -27,9 +28,16 @@ impl AgentCa {
         Ok(Self { ca, ca_file })
     }
 
-    /// Issues a certificate, followed by that of the CA.
-    pub fn issue(&self, agent: &str, signing_request: &str) -> Result<String, CertsError> {
-        let validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
+    /// Issues a certificate, followed by that of the CA. Its validity begins after the last revocation of the name.
+    pub fn issue(
+        &self,
+        agent: &str,
+        signing_request: &str,
+        revoked_at: Option<UnixMillis>,
+    ) -> Result<String, CertsError> {
+        let mut validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
+        let next_second = Duration::from_secs(revoked_at.map_or(0, |at| at.0 / 1_000 + 1));
+        validity.not_before = validity.not_before.max(SystemTime::UNIX_EPOCH + next_second);
         let dns_names = Vec::new();
         let addresses = Vec::new();
         let request = Request { role: Role::Agent, name: agent.to_owned(), dns_names, addresses, validity };

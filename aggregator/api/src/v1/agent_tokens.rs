@@ -6,8 +6,9 @@ use std::time::Duration;
 use actix_web::web;
 use tiercel_rest as rest;
 use tiercel_state::{AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UserAction, rfc3339};
+use tiercel_tls::Role;
 
-use crate::auth::{Sender, new_secret, parse_secret};
+use crate::auth::{Sender, new_secret, parse_secret, sha256};
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -79,15 +80,24 @@ pub(crate) async fn join(
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let (author, action) = check_token(&api, &token, &name).await?;
     // Whoever has a token must not be able to replace a running agent unnoticed.
-    let mut is_connected = false;
+    let (mut is_connected, mut revocation) = (false, None);
     api.view.read(&mut |state| {
+        revocation = state.revocations().get(Role::Agent, &name).cloned();
         is_connected = state.agents().get(&name).is_some_and(|agent| agent.state == AgentState::Connected);
     });
+    if revocation.as_ref().is_some_and(|revocation| revocation.tokens.contains(&sha256(&token))) {
+        let message = format!("agent {name} is revoked, and this token is older than that");
+        return Err(ApiError::Forbidden {
+            message,
+            hint: "`tiercelctl agents token create` creates a new one".to_owned(),
+        });
+    }
     if is_connected {
         let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or offline".to_owned();
         return Err(ApiError::Rejected { message: format!("agent {name} is connected"), hint });
     }
-    let certificate = ca.issue(&name, &signing_request).map_err(|error| ApiError::InvalidParameter {
+    let revoked_at = revocation.map(|revocation| revocation.at);
+    let certificate = ca.issue(&name, &signing_request, revoked_at).map_err(|error| ApiError::InvalidParameter {
         message: error.to_string(),
         hint: "the `join` command of the agent sends a valid request".to_owned(),
     })?;
@@ -100,6 +110,8 @@ pub(crate) async fn join(
 /// Returns the action that admits the agent.
 async fn check_token(api: &Api, token: &str, agent: &str) -> Result<(Author, UserAction), ApiError> {
     if api.auth.agent_token.as_ref().is_some_and(|known| known.matches(token)) {
+        // For revocations.
+        api.operations.catch_up().await?;
         let author = Author::new(AuthorKind::Token, "agent_ca.token_file");
         return Ok((author, UserAction::Record(Change::new("join agent", agent, "", ""))));
     }

@@ -16,6 +16,7 @@ pub(crate) mod notes;
 pub(crate) mod notifications;
 pub(crate) mod processes;
 pub(crate) mod receivers;
+pub(crate) mod revocations;
 pub(crate) mod rules;
 pub(crate) mod search;
 pub(crate) mod session;

@@ -104,7 +104,7 @@ async fn start_session(api: &Api, name: &str, proved: LoginMethod) -> Result<Wit
     api.operations.catch_up().await?;
     let access = read_user(api, name, |user| Some(user.access.clone())).unwrap_or_default();
     tracing::info!(user = name, "logged in");
-    let principal = Principal { author, access, secret: Some(session) };
+    let principal = Principal { author, access, secret: Some(session), certificate: None };
     Ok(WithCookie(describe(api, &principal), set_session_cookie(Some(&secret))))
 }
 

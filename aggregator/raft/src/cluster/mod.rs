@@ -271,6 +271,11 @@ impl Cluster {
         self.inner.state.config_version()
     }
 
+    /// Returns a channel that changes whenever certificates are revoked.
+    pub fn revocations_version(&self) -> watch::Receiver<u64> {
+        self.inner.state.revocations_version()
+    }
+
     /// Returns why this node is quarantined: its state differs from that of a majority of the voters. `None` if it is
     /// not quarantined.
     pub fn quarantine_reason(&self) -> Option<&str> {

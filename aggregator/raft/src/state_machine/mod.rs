@@ -35,6 +35,7 @@ pub struct SharedState {
     notifications_pending: Arc<watch::Sender<u64>>,
     /// The current version of the shared configuration; 0 if there is none.
     config_version: Arc<watch::Sender<u64>>,
+    revocations_version: Arc<watch::Sender<u64>>,
     /// Detects whether the state differs from that of the other members.
     pub(crate) divergence: DivergenceMonitor,
 }
@@ -63,9 +64,15 @@ impl SharedState {
         self.config_version.subscribe()
     }
 
-    fn update_config_version(&self) {
+    pub(crate) fn revocations_version(&self) -> watch::Receiver<u64> {
+        self.revocations_version.subscribe()
+    }
+
+    fn update_versions(&self) {
         let version = self.read().state.config().current().map_or(0, |version| version.number);
         self.config_version.send_if_modified(|known| std::mem::replace(known, version) != version);
+        let version = self.read().state.revocations().version();
+        self.revocations_version.send_if_modified(|known| std::mem::replace(known, version) != version);
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Applied> {
@@ -97,6 +104,7 @@ impl StateMachine {
             applied: Arc::new(RwLock::new(applied)),
             notifications_pending: Arc::new(watch::channel(0).0),
             config_version: Arc::new(watch::channel(0).0),
+            revocations_version: Arc::new(watch::channel(0).0),
             divergence: snapshots.divergence()?,
         };
         let current = Arc::new(RwLock::new(current));
@@ -182,7 +190,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             has_pending |= more_pending;
             replies.push(reply);
         }
-        self.shared.update_config_version();
+        self.shared.update_versions();
         if has_pending {
             self.shared.notifications_pending.send_modify(|changes| *changes += 1);
         }
@@ -210,7 +218,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             installed.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
         *self.shared.write() = Applied::from(meta, contents.state);
         replace_if_newer(&self.current, meta, &file);
-        self.shared.update_config_version();
+        self.shared.update_versions();
         self.shared.notifications_pending.send_modify(|changes| *changes += 1);
         Ok(())
     }

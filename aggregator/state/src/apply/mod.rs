@@ -47,8 +47,8 @@ use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters,
-    Effect, FindingStatus, Item, LinkKey, Note, Origin, Policy, Reply, RuleSets, Silence, SilenceState, StoredAlert,
-    TrackedFinding, UnixMillis, User, View,
+    Effect, FindingStatus, Item, LinkKey, Note, Origin, Policy, Reply, Revocations, RuleSets, Silence, SilenceState,
+    StoredAlert, TrackedFinding, UnixMillis, User, View,
 };
 
 /// Spool ID of alerts without sequence numbers.
@@ -107,6 +107,9 @@ pub struct State {
     /// New in format 3, so only the codec stores it.
     #[serde(skip)]
     pub(crate) group_messages: group_messages::GroupMessages,
+    /// The same.
+    #[serde(skip)]
+    pub(crate) revocations: Revocations,
 }
 
 impl State {
@@ -288,6 +291,10 @@ impl State {
     /// Tokens with which hosts join as agents, by ID. Some may have expired.
     pub fn agent_tokens(&self) -> impl Iterator<Item = (&Text, &AgentToken)> {
         self.agent_tokens.iter()
+    }
+
+    pub fn revocations(&self) -> &Revocations {
+        &self.revocations
     }
 
     /// Number of groups.

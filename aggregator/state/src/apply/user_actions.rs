@@ -1,11 +1,12 @@
 //! Applies the actions of users.
 
 use tiercel_alert::Text;
+use tiercel_tls::Role;
 
 use crate::format::{ACCOUNTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::{
-    AccountChange, Author, Change, Classification, Effect, NewStatus, Note, Silence, State, UserAction,
-    UserActionError, View,
+    AccountChange, Author, Change, Classification, Effect, NewRevocation, NewStatus, Note, Revocation, Silence, State,
+    UserAction, UserActionError, View,
 };
 
 impl State {
@@ -87,6 +88,15 @@ impl State {
                 change
             }
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
+            UserAction::Revoke(NewRevocation { role, name, reason, shared_token }) => {
+                let tokens = self.agent_tokens.iter().map(|(_, token)| token.hash).chain(shared_token);
+                let tokens = tokens.filter(|_| role == Role::Agent).collect();
+                self.revocations.add(
+                    role,
+                    name,
+                    Revocation { at: now, author: author.to_string().into(), reason, tokens },
+                )?
+            }
             UserAction::Record(change) => change,
             UserAction::ChangeBundles(change) => match self.rule_bundles.apply(change, &author, &self.agents, now)? {
                 Some(change) => change,

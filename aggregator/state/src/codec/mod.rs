@@ -5,7 +5,7 @@
 //! finalize-upgrade` raises it to [`FORMAT`]. So members of both releases work together, and one that was upgraded can be
 //! downgraded until then.
 //!
-//! Format 3 changes accounts and when findings reopen, and adds the messages about groups and the health of agents.
+//! Format 3 changes accounts and when findings reopen, and adds the messages about groups, the health of agents, and revocations.
 //!
 //! To change a stored type or the effect of a command, for example from format 3 to 4
 //! (`tests/upgrade/next-format.patch` is a complete example):
@@ -27,9 +27,11 @@ use serde::{Deserialize, Serialize};
 use tiercel_health::Component;
 
 use super::apply::group_messages::GroupMessages;
-pub use super::format::FORMAT;
 use super::format::{ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT};
-use super::{AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, State, UserAction};
+pub use super::format::{FORMAT, REVOCATIONS_FORMAT};
+use super::{
+    AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, Revocations, State, UserAction,
+};
 
 /// The oldest format that is read.
 const FIRST_FORMAT: u32 = 2;
@@ -62,11 +64,12 @@ struct StateV3 {
     state: State,
     group_messages: GroupMessages,
     agent_health: AgentHealth,
+    revocations: Revocations,
 }
 
 impl From<StateV3> for State {
-    fn from(StateV3 { mut state, group_messages, agent_health }: StateV3) -> Self {
-        state.group_messages = group_messages;
+    fn from(StateV3 { mut state, group_messages, agent_health, revocations }: StateV3) -> Self {
+        (state.group_messages, state.revocations) = (group_messages, revocations);
         set_health(state.agents.reports_mut(), agent_health);
         state
     }
@@ -77,7 +80,7 @@ impl Stored for State {
         let health = Vec::from_iter(self.agents.iter().map(|(_, agent)| &agent.report.components));
         Ok(match format {
             ..GROUP_MESSAGES_FORMAT => postcard::to_stdvec(self)?,
-            _ => postcard::to_stdvec(&(self, &self.group_messages, health))?,
+            _ => postcard::to_stdvec(&(self, &self.group_messages, health, &self.revocations))?,
         })
     }
 
@@ -153,8 +156,10 @@ impl Stored for (Author, UserAction) {
 
 /// Returns an error if the format does not have the action.
 fn check_action(action: &UserAction, format: u32) -> Result<(), CodecError> {
-    let is_new = matches!(action, UserAction::ChangeAccount(AccountChange::LogInWithOidc { .. }));
-    if is_new && format < ACCOUNTS_FORMAT { Err(CodecError::NotFinalized(format)) } else { Ok(()) }
+    let is_oidc = matches!(action, UserAction::ChangeAccount(AccountChange::LogInWithOidc { .. }));
+    let is_revocation = matches!(action, UserAction::Revoke(_));
+    let is_new = is_oidc && format < ACCOUNTS_FORMAT || is_revocation && format < REVOCATIONS_FORMAT;
+    if is_new { Err(CodecError::NotFinalized(format)) } else { Ok(()) }
 }
 
 /// A value that cannot be turned into bytes or back.

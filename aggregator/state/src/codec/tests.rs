@@ -217,6 +217,7 @@ fn types() -> String {
     trace!(
         AuthorKind,
         ClientRole,
+        tiercel_tls::Role,
         LoginMethod,
         AccountChange,
         AgentTokenChange,

@@ -1,0 +1,87 @@
+//! `/api/v1/revocations`, and how the certificates of agents and clients are revoked.
+
+use actix_web::web;
+use tiercel_rest as rest;
+use tiercel_state::codec::{CodecError, REVOCATIONS_FORMAT};
+use tiercel_state::{Author, AuthorKind, NewRevocation, UserAction, rfc3339};
+use tiercel_tls::{Identity, Role};
+
+use crate::auth::Sender;
+use crate::resources::audit::apply_user_action;
+use crate::server::consistency::Consistency;
+use crate::{Api, ApiError};
+
+const REASON_BYTES_MAX: usize = 1_000;
+
+pub(crate) async fn list(
+    api: web::Data<Api>,
+    consistency: web::Query<Consistency>,
+) -> Result<web::Json<rest::Revocations>, ApiError> {
+    consistency.wait(&api).await?;
+    let mut revocations = Vec::new();
+    api.view.read(&mut |state| {
+        revocations.extend(state.revocations().iter().map(|((role, name), revocation)| rest::Revocation {
+            role: role.to_string(),
+            name: name.to_string(),
+            revoked_at: rfc3339(revocation.at),
+            author: revocation.author.to_string(),
+            reason: revocation.reason.to_string(),
+        }));
+    });
+    Ok(web::Json(rest::Revocations { revocations }))
+}
+
+pub(crate) async fn revoke_agent(
+    api: web::Data<Api>,
+    principal: Sender,
+    name: web::Path<String>,
+    body: web::Json<rest::NewRevocation>,
+) -> Result<web::Json<rest::Empty>, ApiError> {
+    revoke(&api, &principal, Role::Agent, &name, body.into_inner()).await
+}
+
+pub(crate) async fn revoke_client(
+    api: web::Data<Api>,
+    principal: Sender,
+    name: web::Path<String>,
+    body: web::Json<rest::NewRevocation>,
+) -> Result<web::Json<rest::Empty>, ApiError> {
+    revoke(&api, &principal, Role::Client, &name, body.into_inner()).await
+}
+
+async fn revoke(
+    api: &Api,
+    principal: &Sender,
+    role: Role,
+    name: &str,
+    rest::NewRevocation { reason, force }: rest::NewRevocation,
+) -> Result<web::Json<rest::Empty>, ApiError> {
+    let invalid = |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
+    Identity::new("any", role, name).map_err(invalid)?;
+    if reason.len() > REASON_BYTES_MAX {
+        return Err(ApiError::parameter("reason", "too long", format!("at most {REASON_BYTES_MAX} bytes")));
+    }
+    let (mut is_known, mut format) = (false, 0);
+    api.view.read(&mut |state| {
+        let client = Author::new(AuthorKind::Certificate, name);
+        let is_active = match role {
+            Role::Agent => state.agents().get(name).is_some(),
+            Role::Aggregator | Role::Client => state.audit_log().any(|entry| entry.author == client),
+        };
+        (is_known, format) = (is_active || state.revocations().get(role, name).is_some(), state.format());
+    });
+    if format < REVOCATIONS_FORMAT {
+        let message = CodecError::NotFinalized(format).to_string();
+        return Err(ApiError::Rejected { message, hint: "nothing has changed".to_owned() });
+    }
+    // With a misspelt name, the thief would stay in.
+    if !is_known && !force {
+        let message = format!("neither the list of agents nor the audit log has the {role} {name}");
+        return Err(ApiError::NotFound { message, hint: "if the name is right, use --force" });
+    }
+    let shared_token = api.auth.agent_token.as_ref().map(|token| token.hash);
+    let revocation = NewRevocation { role, name: name.into(), reason: reason.into(), shared_token };
+    apply_user_action(api, principal, UserAction::Revoke(revocation)).await?;
+    tracing::info!(%role, name, author = %principal.author, "certificates revoked");
+    Ok(web::Json(rest::Empty {}))
+}

@@ -1,0 +1,55 @@
+//! A revoked certificate gets no successor, and stays revoked.
+
+use tiercel_certs::SigningRequest;
+use tiercel_proto::v1::RenewCertificateRequest;
+use tiercel_proto::v1::ingest_client::IngestClient;
+use tiercel_state::{NewRevocation, PendingPolicy, UserAction};
+use tiercel_tls::{ClientTls, Role};
+use tonic::Code;
+
+use crate::agent::{Agent, Answer};
+use crate::bench::{Bench, ada, run};
+
+async fn renew(bench: &Bench, node: u64, name: &str) -> Code {
+    let tls = ClientTls::new(&bench.credentials(Role::Agent, name));
+    let mut client = IngestClient::new(tls.connect(bench.ingest_address(node), None).await.unwrap());
+    let request = RenewCertificateRequest { signing_request: SigningRequest::create().unwrap().request_pem };
+    client.renew_certificate(request).await.map_or_else(|status| status.code(), |_| Code::Ok)
+}
+
+#[test]
+fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
+    run(async {
+        let mut bench = Bench::new(3);
+        bench.start_all().await;
+        let leader = bench.leader().await;
+        let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
+        let (follower, away) = (others[0], others[1]);
+        assert_eq!(renew(&bench, away, "stolen").await, Code::Ok);
+        bench.stop(away).await;
+        let mut open = Agent::connect(&bench, follower, "stolen").await.unwrap();
+        assert_eq!(open.send(1, &["shell"]).await, Answer::Ack(1));
+
+        let revocation =
+            NewRevocation { role: Role::Agent, name: "stolen".into(), reason: "".into(), shared_token: None };
+        let cluster = bench.node(leader).cluster.clone();
+        cluster.apply_user_action(ada(), UserAction::Revoke(revocation)).await.unwrap().unwrap();
+        assert!(open.try_answer().await.unwrap_err().contains("revoked"));
+        assert_eq!(renew(&bench, follower, "stolen").await, Code::PermissionDenied);
+        let backup = cluster.backup().await.unwrap();
+        drop(cluster);
+
+        bench.stop(follower).await;
+        bench.stop(leader).await;
+        bench.start(away).await;
+        assert_eq!(renew(&bench, away, "stolen").await, Code::Unavailable, "it cannot know");
+        bench.stop(away).await;
+
+        bench.restore(leader, &backup, PendingPolicy::Send).await;
+        bench.start(leader).await;
+        bench.leader().await;
+        let refused = Agent::connect(&bench, leader, "stolen").await.err();
+        assert_eq!(refused.map(|status| status.code()), Some(Code::PermissionDenied));
+        assert_eq!(renew(&bench, leader, "other").await, Code::Ok);
+    });
+}
