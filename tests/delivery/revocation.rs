@@ -128,7 +128,13 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
     fleet.expect("! tiercelctl clients revoke eve", "use --force");
     fleet.expect(&format!("{eve} agents token create"), "join");
     let revoke = "tiercelctl clients revoke eve";
-    fleet.expect(&format!("{eve} alerts tail & sleep 2; {revoke}; ! wait $!"), "the client certificate is revoked");
+    let event = r#"{"event": {"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}}"#;
+    let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
+                -H content-type:application/json https://$server/api/v1/events/add";
+    let script =
+        format!("{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >answer; ! wait $!");
+    fleet.expect(&script, "the client certificate is revoked");
+    fleet.expect("cat answer", "the permissions have changed during the request");
     for member in fleet.cluster.api_addresses() {
         fleet.expect(&format!("! {eve} --server https://{member} agents list"), "the client certificate is revoked");
     }

@@ -26,7 +26,13 @@ pub(crate) struct RevokeArguments {
 }
 
 pub(crate) async fn revoke_agent(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
-    revoke(client, "agents", arguments, "the node can join again with a new token").await
+    revoke(
+        client,
+        "agents",
+        arguments,
+        "the node can join again with a new token; revoke those that it had, which still admit other names",
+    )
+    .await
 }
 
 pub(crate) async fn revoke_client(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {

@@ -74,7 +74,10 @@ pub(crate) async fn add(
     if alert.time == Timestamp(0) {
         alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
     }
-    let sender = tiercel_state::Sender { kind: SenderKind::HttpInput, name: principal.author.to_string().into() };
+    let sender = tiercel_state::Sender {
+        kind: SenderKind::HttpInput,
+        name: principal.confirmed_author(&api)?.to_string().into(),
+    };
     let alert =
         api.config.get().route_alert((&alert).into(), sender, api.view.now()).map_err(|error| invalid(&error))?;
     api.spool.store(vec![alert]).await?;

@@ -85,7 +85,8 @@ pub(crate) async fn join(
         revocation = state.revocations().get(Role::Agent, &name).cloned();
         is_connected = state.agents().get(&name).is_some_and(|agent| agent.state == AgentState::Connected);
     });
-    if revocation.as_ref().is_some_and(|revocation| revocation.tokens.contains(&sha256(&token))) {
+    let is_shared = api.auth.agent_token.as_ref().is_some_and(|shared| shared.matches(&token));
+    if revocation.as_ref().is_some_and(|revocation| !revocation.admits(&sha256(&token), is_shared)) {
         let message = format!("agent {name} is revoked, and this token is older than that");
         return Err(ApiError::Forbidden {
             message,

@@ -66,7 +66,7 @@ pub(crate) async fn test(
         message: "another test is in progress".to_owned(),
         hint: "retry when it has ended".to_owned(),
     })?;
-    let text = format!("{} tests the receiver {name}. No action is required.", principal.author);
+    let text = format!("{} tests the receiver {name}. No action is required.", principal.confirmed_author(&api)?);
     let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
     let failed = || ApiError::Internal { message: "failed to create the test notification" };
     let alert = api
@@ -133,7 +133,7 @@ pub(crate) async fn resend(
         found.push(alert);
     }
     let change = Change::new("resend alerts", &name, "", format_args!("{} alerts from {}", ids.len(), ids[0]));
-    audit::record(&api, &principal.author, change).await;
+    audit::record(&api, &principal.confirmed_author(&api)?, change).await;
     let started = Instant::now();
     for (id, alert) in ids.iter().zip(found) {
         if started.elapsed() > RESEND_TIMEOUT {

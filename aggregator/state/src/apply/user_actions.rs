@@ -89,12 +89,12 @@ impl State {
             }
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
             UserAction::Revoke(NewRevocation { role, name, reason, shared_token }) => {
-                let tokens = self.agent_tokens.iter().map(|(_, token)| token.hash).chain(shared_token);
-                let tokens = tokens.filter(|_| role == Role::Agent).collect();
+                let tokens =
+                    self.agent_tokens.iter().map(|(_, token)| token.hash).filter(|_| role == Role::Agent).collect();
                 self.revocations.add(
                     role,
                     name,
-                    Revocation { at: now, author: author.to_string().into(), reason, tokens },
+                    Revocation { at: now, author: author.clone(), reason, tokens, shared_token },
                 )?
             }
             UserAction::Record(change) => change,

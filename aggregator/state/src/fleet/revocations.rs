@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_tls::{Identity, Role};
 
-use crate::{Change, SecretHash, UnixMillis, UserActionError};
+use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
 
-/// Limit for names. None is ever removed, because certificates of other CAs can be valid for any time.
-const REVOCATIONS_MAX: usize = 10_000;
+/// Limit for the names that one client certificate revokes, and for those of all other authors together. So a thief, who can create
+/// users but no client certificates, cannot prevent his own revocation. No name is ever removed: certificates can be valid for
+/// any time.
+const REVOCATIONS_MAX: usize = 5_000;
 
 /// Revokes all certificates of a name whose validity has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +25,26 @@ pub struct NewRevocation {
 }
 
 /// The latest revocation of a name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
     pub at: UnixMillis,
-    pub author: Text,
+    pub author: Author,
     pub reason: Text,
-    /// The agent tokens that existed then. They may have been stolen with the key, so they do not admit this name again.
-    pub tokens: BTreeSet<SecretHash>,
+    /// The agent tokens that existed then.
+    pub(crate) tokens: BTreeSet<SecretHash>,
+    /// As in [`NewRevocation`].
+    pub(crate) shared_token: Option<SecretHash>,
+}
+
+impl Revocation {
+    /// Returns whether a token is known to be newer, and so cannot have been stolen with the key.
+    pub fn admits(&self, token: &SecretHash, is_shared: bool) -> bool {
+        if is_shared { self.shared_token.is_some_and(|then| then != *token) } else { !self.tokens.contains(token) }
+    }
+
+    fn quota(&self) -> Option<&Text> {
+        (self.author.kind == AuthorKind::Certificate).then_some(&self.author.name)
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -60,13 +75,16 @@ impl Revocations {
 
     pub(crate) fn add(&mut self, role: Role, name: Text, mut new: Revocation) -> Result<Change, UserActionError> {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
-        match self.all.get(&(role, name.clone())) {
-            // Certificates have whole seconds, so one that followed the previous revocation can begin a second after it.
-            Some(previous) => new.at = new.at.max(previous.at.plus_ms(1_000)),
-            None if self.all.len() >= REVOCATIONS_MAX => return Err(UserActionError::TooMany),
-            None => {}
+        let key = (role, name);
+        if self.all.iter().filter(|(other, it)| **other != key && it.quota() == new.quota()).count() >= REVOCATIONS_MAX
+        {
+            return Err(UserActionError::TooMany);
         }
-        self.all.insert((role, name), new);
+        // Certificates have whole seconds, so one that followed the previous revocation can begin a second after it.
+        if let Some(previous) = self.all.get(&key) {
+            new.at = new.at.max(previous.at.min(new.at).plus_ms(1_000));
+        }
+        self.all.insert(key, new);
         self.version += 1;
         Ok(change)
     }
@@ -78,10 +96,35 @@ mod tests {
 
     use super::*;
 
+    fn by(kind: AuthorKind, name: &str) -> Revocation {
+        let (author, tokens) = (Author::new(kind, name), [[1; 32]].into());
+        Revocation { at: UnixMillis(5_500), author, reason: Text::default(), tokens, shared_token: None }
+    }
+
+    #[test]
+    fn thief_can_neither_fill_the_list_for_others_nor_move_the_time() {
+        let mut revocations = Revocations::default();
+        let filled =
+            (0..REVOCATIONS_MAX).map(|number| ((Role::Agent, number.to_string().into()), by(AuthorKind::User, "a")));
+        revocations.all.extend(filled);
+        let mut revoke = |revocation| revocations.add(Role::Client, "eve".into(), revocation).map(drop);
+        assert_eq!(revoke(by(AuthorKind::User, "b")), Err(UserActionError::TooMany));
+        (0..10).for_each(|_| revoke(by(AuthorKind::Certificate, "ada")).unwrap());
+        assert_eq!(revocations.get(Role::Client, "eve").unwrap().at, UnixMillis(6_500));
+    }
+
+    #[test]
+    fn only_tokens_that_are_known_to_be_newer_admit_the_name() {
+        let unknown = by(AuthorKind::User, "a");
+        assert!(!unknown.admits(&[1; 32], false) && unknown.admits(&[2; 32], false) && !unknown.admits(&[2; 32], true));
+        let known = Revocation { shared_token: Some([2; 32]), ..unknown };
+        assert!(!known.admits(&[2; 32], true) && known.admits(&[3; 32], true));
+    }
+
     #[test]
     fn only_earlier_certificates_of_the_role_and_name_are_revoked() {
         let mut revocations = Revocations::default();
-        let revocation = Revocation { at: UnixMillis(5_500), ..Revocation::default() };
+        let revocation = by(AuthorKind::User, "a");
         let is_revoked = |revocations: &Revocations, role, name, seconds| {
             let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
             revocations.contains(&Identity::new("a", role, name).unwrap(), not_before)
