@@ -84,7 +84,7 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         let of_token = arguments.token().ok().and_then(|token| split_token(&token).1);
         ensure!(
             of_token.is_none_or(|ca| shares_a_ca(&own, &ca)),
-            "this host belongs to another cluster; remove {file} and the key `uplink` first"
+            "this host belongs to another cluster; remove {file} and move agent.yaml away first"
         );
         message = format!("{file} is still valid for {name}, so the token was not used");
     }
