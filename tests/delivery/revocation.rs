@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, get, run_bounded, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
+
+use crate::rule_bundles::wait_for_state;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -71,12 +73,6 @@ impl Fleet {
         })
         .unwrap()
     }
-}
-
-#[track_caller]
-fn wait_for_state(agent: &Agent, text: &str) {
-    let state = || get(agent.status(), "/readyz").map(|(_, body)| body).unwrap_or_default();
-    assert!(wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(), "{text}: {}", state());
 }
 
 #[test]

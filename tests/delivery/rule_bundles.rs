@@ -239,7 +239,7 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
 
 /// Waits until `/readyz` of the agent contains a text.
 #[track_caller]
-fn wait_for_state(agent: &Agent, text: &str) {
+pub(crate) fn wait_for_state(agent: &Agent, text: &str) {
     let state = || get(agent.status(), "/readyz").map(|(_, body)| body).unwrap_or_default();
     assert!(wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(), "{text}: {}", state());
 }
