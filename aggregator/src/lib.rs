@@ -5,6 +5,7 @@ pub mod app;
 pub mod backups;
 pub mod dispatch;
 pub mod health;
+pub mod history;
 pub mod http_input;
 pub mod ingest;
 pub mod metrics;

@@ -119,6 +119,12 @@ impl TryFrom<v1::Alert> for Alert {
     }
 }
 
+impl From<v1::FieldValue> for FieldValue {
+    fn from(value: v1::FieldValue) -> Self {
+        domain_value(Some(value), LIST_DEPTH_MAX)
+    }
+}
+
 fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
     match value.and_then(|value| value.kind) {
         Some(Kind::Boolean(value)) => FieldValue::Bool(value),

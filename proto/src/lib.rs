@@ -7,6 +7,7 @@ pub mod convert;
 pub mod envelope;
 pub mod error;
 mod truncate;
+pub mod view;
 
 pub use convert::ConvertError;
 pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};

@@ -268,8 +268,8 @@ pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
     let directory = tempfile::tempdir().unwrap();
     let forever = Retention { age_max: std::time::Duration::MAX, bytes_max: u64::MAX };
     let history = Arc::new(History::open(directory.path(), forever).unwrap());
-    history.append(1, records(count));
-    assert!(history.wait_until_written(std::time::Duration::from_secs(10)));
+    tiercel_state::AlertSink::record(&*history, 1, records(count));
+    tiercel_state::AlertSink::flush(&*history);
     (directory, history)
 }
 

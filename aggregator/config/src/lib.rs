@@ -163,6 +163,7 @@ pub struct Schedule {
     pub directory: PathBuf,
     /// `keep`: how many old backups are kept.
     pub keep: BackupRetention,
+    pub include_history: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -381,6 +381,9 @@ pub(super) struct RawBackup {
     /// Number of backups, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
+    /// Also keep a copy of the alert history, in `history` below `directory`. Each backup adds the new alerts. Default: false.
+    #[serde(default)]
+    pub(super) include_history: bool,
 }
 
 /// Notification at intervals. An external service alarms you when it stops. Default: none.

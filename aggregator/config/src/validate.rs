@@ -451,7 +451,7 @@ fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
         })
     });
     let interval = document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT).0;
-    Schedule { interval, directory: raw.directory, keep }
+    Schedule { interval, directory: raw.directory, keep, include_history: raw.include_history }
 }
 
 fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Document) -> Watchdog {

@@ -15,7 +15,7 @@ use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
-use tiercel_state::{AlertOutcome, Record, Sender, SenderKind, StoredAlert, UnixMillis};
+use tiercel_state::{AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis};
 
 /// Number of alerts unless given as argument.
 const ALERTS: u64 = 1_000_000;
@@ -35,34 +35,44 @@ const GOAL: Duration = Duration::from_millis(300);
 fn main() {
     let alerts = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(ALERTS);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let retention = Retention { age_max: Duration::MAX, bytes_max: 8 << 30 };
-    let history = History::open(directory.path(), retention).expect("a new history");
-    let began_at = Instant::now();
+    let retention = Retention { age_max: Duration::MAX, bytes_max: (250 * alerts).max(1 << 30) };
+    let (history, mut writer) = History::open_idle(directory.path(), retention).expect("a new history");
+    let mut writing = Duration::ZERO;
     let mut random = StdRng::seed_from_u64(7);
     let newest_at = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock after 1970").as_millis();
     let newest_at = u64::try_from(newest_at).expect("a clock before the year 584 million");
     for first in (0..alerts).step_by(ALERTS_PER_ENTRY) {
-        let numbers = first..(first + ALERTS_PER_ENTRY as u64).min(alerts);
+        let numbers = first + 1..=(first + ALERTS_PER_ENTRY as u64).min(alerts);
         let received_at = |number| newest_at - RANGE_MS + number * RANGE_MS / alerts;
         let records = numbers.map(|number| record(number, received_at(number), &mut random)).collect();
-        history.append(first + 1, records);
-        assert!(history.wait_until_written(Duration::from_secs(600)), "the disk is too slow");
+        history.record(first + 1, records);
+        let began_at = Instant::now();
+        writer.catch_up();
+        writing += began_at.elapsed();
     }
+    std::thread::scope(|scope| {
+        let flush = scope.spawn(|| history.flush());
+        while !flush.is_finished() {
+            writer.catch_up();
+        }
+    });
     let totals = history.stats().totals;
-    println!("{} alerts, {} MB, written in {:.0?}\n", totals.records, totals.bytes / 1_000_000, began_at.elapsed());
+    let micros = writing.as_secs_f64() * 1e6 / alerts as f64;
+    println!("{} alerts; each takes {} bytes on disk and {micros:.1} µs to write\n", totals.records, totals.bytes / alerts);
     println!("{:<12} {:<60} {:>8} {:>8} {:>8}", "search", "condition", "median", "p95", "longest");
 
     let history = history.backend();
     let until = UnixMillis(newest_at + 1);
     let fields = ["hostname", "rule", "proc.name", "k8s.ns.name", "outcome"].map(str::to_owned);
     let facets = FacetQuery { fields: fields.into(), by: None, prefix: String::new(), top: 5 };
-    let conditions: [fn(u64) -> String; 6] = [
+    let conditions: [fn(u64) -> String; 7] = [
         |_| "rule exists".to_owned(),
         |n| format!("hostname = host-{n} and priority <= warning"),
         |n| format!("proc.name = tool-{} and not user.name in (root, user-{n})", n % 12),
         |n| format!("proc.cmdline contains \"app-{n}7.log\" or fd.name startswith /etc/{n}"),
         |n| format!("\"item-{n}99\""),
         |_| "\"no alert contains this\"".to_owned(),
+        |n| format!("\"proc_name=tool-{n} proc_pname\""),
     ];
     let mut is_slow = false;
     for condition in conditions {

@@ -8,9 +8,7 @@ use tiercel_detection::field::Value;
 use tiercel_detection::search::{Parts, SearchCondition};
 use tiercel_state::Sender;
 
-use super::HistoryError;
-use super::block::Row;
-use super::columns::{Column, ColumnsBuilder, FindingStates, PROCESSES, Part, index, names_of};
+use super::block::columns::{Column, FindingStates, PROCESSES, Part, names_of};
 
 /// A filter; all conditions must match.
 #[derive(Debug, Clone, Default)]
@@ -93,18 +91,6 @@ impl Filter {
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows
     }
-
-    /// Returns whether one alert matches.
-    pub(super) fn matches(&self, row: &Row<'_>) -> Result<bool, HistoryError> {
-        if self.is_empty() {
-            return Ok(true);
-        }
-        let mut columns = ColumnsBuilder::default();
-        columns.add(row);
-        let names: Vec<_> = self.columns().collect();
-        let part = Part::in_memory(&columns.finish()?, &names);
-        Ok(part.is_some_and(|part| !self.select(&part, (0..).take(part.keys.len()).collect()).is_empty()))
-    }
 }
 
 /// Removes the rows whose value is not accepted. Each different value is tested once.
@@ -124,7 +110,7 @@ fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
         for (group, row) in groups.iter_mut().zip(rows) {
             let known = &mut known[column.numbers[*row as usize] as usize];
             if *known == u32::MAX {
-                *known = index(examples.len());
+                *known = u32::try_from(examples.len()).expect("a part has some thousand rows");
                 examples.push(*row);
             }
             *group = *known;

@@ -1,75 +1,66 @@
 //! The alert history: stores every accepted alert, limited by age and size, for queries with the newest alert first.
 //!
-//! The history has files of its own, separate from the replicated state. It stores the last log position that it
-//! contains, so alerts that are applied again after a restart are not stored twice. New alerts are written to a database.
-//! From there they move to segments, because the file of a database does not shrink.
+//! Each member builds its history from the Raft log, in files of its own. It knows which alerts it lacks, says so in its
+//! answers, and copies them from the other members.
 
 mod backend;
 mod block;
 mod clickhouse;
-mod columns;
-#[cfg(test)]
-mod condition_tests;
+mod conversion;
 mod error;
 mod filter;
 mod query;
 mod queue;
 mod record;
+mod replica;
 mod retention;
 mod search;
 mod segment;
 mod series;
 mod shares;
 mod store;
-mod tables;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Instant, SystemTime};
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
+pub use block::columns::{FindingState, FindingStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
-pub use columns::{FindingState, FindingStates};
 pub use error::HistoryError;
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
+pub use replica::{ArchivePage, Members, Repair, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::ArchivePage;
-pub use tables::Totals;
+pub use store::Totals;
+pub use writer::Writer;
 
+use bytes::Bytes;
 use tiercel_state::{AlertSink, ArchiveCursor, Record, Sender};
 
-use queue::Queue;
-use record::HistoryRecord;
+use queue::QUEUED_BYTES_MAX;
+use record::Row;
+use segment::Segments;
 use store::Store;
-use writer::WriterCounters;
 
-/// File name in `data_dir`.
-pub const FILE_NAME: &str = "history.redb";
-
-/// How long a snapshot waits for the history. After a snapshot the log entries are purged, and alerts missing in the
-/// history are lost. But waiting without a limit for a broken disk would let the log grow forever.
-const FLUSH_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Name of the directory in `data_dir`, and in that of the backups.
+pub const DIRECTORY: &str = "history";
 
 /// Statistics of the history and its writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HistoryStats {
-    /// Content of the files.
     pub totals: Totals,
     /// Records in the queue of the writer.
     pub queued_records: usize,
-    /// Records that are missing because the writer could not keep up, or because the node never had their log entries.
+    /// Records that became a gap, because the disk failed or the node never had their log entries.
     pub dropped_records: u64,
-    /// Records that were already stored when the log was applied again.
-    pub replayed_records: u64,
     /// Records removed because of their age.
     pub expired_records: u64,
     /// Records removed because the history was full.
@@ -80,8 +71,8 @@ pub struct HistoryStats {
     pub write_errors: u64,
     /// Why writes fail, until they succeed again.
     pub write_error: Option<String>,
-    /// Grows at least every few seconds while the writer works, also without alerts.
-    pub writer_rounds: u64,
+    /// Changes at least every few seconds while the writer works, also without alerts.
+    pub progress_at: Option<Instant>,
     /// Alerts counted under `other` because there were too many series.
     pub overflow_series_alerts: u64,
 }
@@ -90,46 +81,51 @@ pub struct HistoryStats {
 #[derive(Debug)]
 pub struct History {
     store: Arc<Store>,
-    queue: Arc<Queue>,
-    counters: Arc<WriterCounters>,
+    stats: Arc<Mutex<HistoryStats>>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl History {
-    /// Opens or creates the history in `directory` and starts its writer thread.
+    /// Opens or creates the history in `data_dir` and starts its writer thread.
     ///
-    /// Fails if the file cannot be opened, is in use by another process, or has another format.
-    pub fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
-        let store = Arc::new(Store::open(&directory.join(FILE_NAME))?);
-        let queue = Arc::new(Queue::new(store.last_number()?));
-        let counters = Arc::new(WriterCounters::default());
-        let writer = writer::start(Arc::clone(&store), Arc::clone(&queue), Arc::clone(&counters), retention)
-            .map_err(|source| HistoryError::StartWriter { source })?;
-        Ok(Self { store, queue, counters, writer: Mutex::new(Some(writer)) })
+    /// Fails if the files cannot be opened, are in use by another process, or have a later format.
+    pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
+        let (history, writer) = Self::open_idle(data_dir, retention)?;
+        let thread = std::thread::Builder::new().name("history-writer".to_owned()).spawn(move || writer.run());
+        *lock(&history.writer) = Some(thread.map_err(|source| HistoryError::StartWriter { source })?);
+        Ok(history)
     }
 
-    /// Prepares the history for a new log, as in a new cluster. Otherwise entries of the new log would be considered
-    /// stored until it is longer than the old one. Must be called before the first append.
-    pub fn start_new_log(&self) -> Result<(), HistoryError> {
-        self.store.reset_position()
+    /// Opens the history without a writer thread. The test calls [`Writer::catch_up`].
+    pub fn open_idle(data_dir: &Path, retention: Retention) -> Result<(Self, Writer), HistoryError> {
+        let (store, stats) = (Arc::new(Store::open(data_dir, retention)?), Arc::default());
+        let writer = Writer { store: Arc::clone(&store), stats: Arc::clone(&stats), logged_at: None };
+        Ok((Self { store, stats, writer: Mutex::default() }, writer))
     }
 
-    /// Appends the alerts of one log entry in log order. If the writer is behind, waits briefly and then drops the
-    /// batch: losing history records is better than blocking the cluster on this disk.
-    pub fn append(&self, log_index: u64, records: Vec<Record>) {
-        let positioned = |(offset, record)| HistoryRecord { position: Position { log_index, offset }, record };
-        let mut records: Vec<_> = (0..).zip(records).map(positioned).collect();
-        // The log is applied faster than the disk writes, so records that are already stored must not fill the queue.
-        let last = self.last_position();
-        let fed = records.len();
-        records.retain(|record| last.is_none_or(|last| record.position > last));
-        self.counters.count_replayed(fed - records.len());
-        self.queue.push(records);
+    /// Prepares the history in `data_dir` for a new log. Its alerts are ordered by time, so those that a wrong clock has
+    /// dated into the future would make the alerts of the new log look stored already.
+    pub fn prepare_for_new_log(data_dir: &Path, retention: Retention) -> Result<(), HistoryError> {
+        if Store::open(data_dir, retention)?.segments.set_aside_after(SystemTime::now().into())? {
+            drop(std::fs::remove_file(data_dir.join(DIRECTORY).join(series::FILE_NAME)));
+        }
+        Ok(())
     }
 
-    /// Returns whether the writer works but is far behind, so that further alerts would soon be dropped.
+    /// Adds the alerts to the directory `history` in `backups` that it does not have yet, and applies the retention
+    /// there. Returns the number of alerts in that directory.
+    pub fn back_up(&self, backups: &Path) -> Result<u64, HistoryError> {
+        copy(&self.store.blocks(), backups, self.store.segments.retention)
+    }
+
+    /// Adds the alerts of a backup to the history in `data_dir`, and returns the number of alerts that it then has.
+    pub fn restore(backups: &Path, data_dir: &Path, retention: Retention) -> Result<u64, HistoryError> {
+        copy(&Segments::open(&backups.join(DIRECTORY), retention)?.blocks(), data_dir, retention)
+    }
+
+    /// Returns whether the writer works but is far behind, so that the state machine would soon wait for it.
     pub fn is_congested(&self) -> bool {
-        self.queue.is_congested(Instant::now())
+        self.store.queue.exceeds(QUEUED_BYTES_MAX / 2)
     }
 
     /// Returns the files of this node, for searches.
@@ -137,53 +133,39 @@ impl History {
         self.store.clone()
     }
 
+    pub fn replica<M>(&self, members: M) -> Replica<M> {
+        Replica { store: Arc::clone(&self.store), members }
+    }
+
+    /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is permitted.
+    pub fn respond(&self, request: &[u8]) -> Result<Bytes, String> {
+        replica::respond(&self.store, request)
+    }
+
     /// Position of the newest alert.
     pub fn head(&self) -> Option<Cursor> {
-        let Totals { newest_at, last_position, .. } = self.store.totals();
-        newest_at.map(|at| last_position.map_or(Cursor::first_at(at), |position| Cursor { received_at: at, position }))
+        lock(&self.store.totals).head
     }
 
-    /// Returns the next alerts after a cursor, oldest first. Reads from disk, so call it where blocking is permitted.
-    pub fn read_after(&self, after: Option<ArchiveCursor>, alerts_max: usize) -> Result<ArchivePage, HistoryError> {
-        self.store.read_after(after, alerts_max)
-    }
-
-    /// Waits until everything appended before the call is on disk. Returns false after `timeout`.
-    pub fn wait_until_written(&self, timeout: Duration) -> bool {
-        self.queue.wait_until_written(timeout)
-    }
-
-    /// The last log position on disk.
-    pub fn last_position(&self) -> Option<Position> {
-        self.store.totals().last_position
-    }
-
-    /// Returns the number of alerts by the labels of Falco's exporters.
+    /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other members are not counted.
     pub fn series(&self) -> Vec<(SeriesLabels, SeriesCount)> {
-        self.store.series()
+        lock(&self.store.series).counts.iter().map(|(labels, count)| (labels.clone(), *count)).collect()
     }
 
     /// Returns current statistics without reading from disk.
     pub fn stats(&self) -> HistoryStats {
-        HistoryStats {
-            totals: self.store.totals(),
-            queued_records: self.queue.queued_records(),
-            dropped_records: self.queue.dropped_records(),
-            replayed_records: self.counters.replayed_records(),
-            expired_records: self.counters.expired_records(),
-            evicted_records: self.counters.evicted_records(),
-            top_sender: self.counters.top_sender(),
-            write_errors: self.counters.write_errors(),
-            write_error: store::lock(&self.counters.write_error).clone(),
-            writer_rounds: self.counters.rounds.load(Ordering::Relaxed),
-            overflow_series_alerts: self.store.overflow_series_alerts(),
-        }
+        let mut stats = lock(&self.stats).clone();
+        (stats.queued_records, stats.write_error) = self.store.queue.status();
+        stats.totals = *lock(&self.store.totals);
+        stats.progress_at = Some(*lock(&self.store.segments.progress_at));
+        stats.overflow_series_alerts = lock(&self.store.series).overflow;
+        stats
     }
 
     /// Writes all queued records and stops the writer thread. Later appends are dropped.
     pub fn close(&self) {
-        self.queue.close();
-        let writer = self.writer.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        self.store.queue.close();
+        let writer = lock(&self.writer).take();
         if writer.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("history writer thread panicked");
         }
@@ -192,12 +174,21 @@ impl History {
 
 impl AlertSink for History {
     fn record(&self, log_index: u64, records: Vec<Record>) {
-        self.append(log_index, records);
+        self.store.queue.push((0..).zip(records).map(|(offset, record)| Row::new(log_index, offset, record)));
     }
 
+    fn skip_to(&self, latest: ArchiveCursor) {
+        self.store.queue.skip_to(latest);
+    }
+
+    fn is_full(&self) -> bool {
+        self.store.queue.exceeds(QUEUED_BYTES_MAX)
+    }
+
+    /// Waiting without a limit for a broken disk would let the log grow forever.
     fn flush(&self) {
-        if !self.wait_until_written(FLUSH_WAIT_MAX) {
-            tracing::warn!(waited = ?FLUSH_WAIT_MAX, "history not written before snapshot, alerts may be missing");
+        if !self.store.queue.flush() {
+            tracing::warn!("history not written before snapshot: after a crash, it needs these alerts from other members");
         }
     }
 }
@@ -206,4 +197,17 @@ impl Drop for History {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+/// Inserts blocks into the history in a directory that no node uses, and returns the number of its alerts.
+fn copy(blocks: &[Arc<block::Block>], parent: &Path, retention: Retention) -> Result<u64, HistoryError> {
+    let segments = Segments::open(&parent.join(DIRECTORY), retention)?;
+    segments.insert(blocks, &[])?;
+    segments.trim(SystemTime::now().into(), 0)?;
+    Ok(segments.blocks().iter().map(|block| block.summary.rows).sum())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic ends the process, except in tests.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

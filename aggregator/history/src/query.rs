@@ -36,6 +36,8 @@ pub struct Page {
     pub next_cursor: Option<Cursor>,
     /// Position of the newest alert, whether it matches or not. A client polls for alerts after it.
     pub head: Option<Cursor>,
+    /// Which alerts of the searched period were not available.
+    pub missing: Option<String>,
 }
 
 impl Query {

@@ -1,186 +1,174 @@
 //! The bounded queue between the state machine and the history writer.
+//!
+//! While the writer works, nothing is dropped: the state machine waits, and the log keeps the entries. A writer whose disk
+//! has failed must not stop the cluster, so a full queue then drops alerts. They are a gap, which other members fill.
 
-use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::record::HistoryRecord;
+use tiercel_state::ArchiveCursor;
 
-/// Limit for queued records: about 64 MiB at 2 KiB each, or several seconds of the highest alert rate that we measured.
-const QUEUED_RECORDS_MAX: usize = 32_768;
+use crate::lock;
+use crate::record::Row;
 
-/// How long the state machine waits for a full queue; far below an election timeout.
-const PUSH_WAIT_MAX: Duration = Duration::from_millis(50);
+/// Limit for the memory of the queued alerts; the writer can have as many.
+pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// A writer that takes nothing from a congested queue for this long has a failed disk, which must not stop the cluster.
-pub(super) const STALL_MAX: Duration = Duration::from_secs(3);
+/// A writer without progress for this long has a failed disk.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// Batches in log order. `push` waits briefly and then drops the batch; `take` waits for a batch.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     state: Mutex<QueueState>,
-    /// Signalled when a batch was added, taken or written, or the queue was closed.
     changed: Condvar,
-    /// Signalled when the writer must not pause.
-    hurry: Condvar,
-    records_max: usize,
+    progress_at: Arc<Mutex<Instant>>,
 }
 
 #[derive(Debug, Default)]
 struct QueueState {
-    batches: VecDeque<Vec<HistoryRecord>>,
-    queued_records: usize,
-    /// Alerts that are missing in the history, including those that never reached the queue.
-    dropped_records: u64,
-    /// Number of the next alert; `None` before the first one.
-    next_number: Option<u64>,
-    /// Batches accepted and batches written since the start; equal when the queue is idle.
-    accepted_batches: u64,
-    written_batches: u64,
-    taken_batches: u64,
-    /// Number of batches that a caller of `wait_until_written` needs.
-    awaited_batches: u64,
-    /// Whether the last batch was dropped.
-    is_dropping: bool,
-    /// When the queue became half full, or the writer last took records from such a queue.
-    congested_at: Option<Instant>,
-    closed: bool,
+    rows: Vec<Row>,
+    bytes: usize,
+    /// How far the state machine has come.
+    latest: ArchiveCursor,
+    /// How often it has skipped alerts or waited for a segment, and how much of that the writer has done.
+    requested: Requests,
+    done: Requests,
+    /// Why writes fail, until they succeed again.
+    write_error: Option<String>,
+    is_closed: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Requests {
+    skips: u64,
+    flushes: u64,
+}
+
+/// What the writer has to do.
+#[derive(Debug)]
+pub(crate) struct Work {
+    pub(crate) rows: Vec<Row>,
+    pub(crate) latest: ArchiveCursor,
+    pub(crate) must_flush: bool,
+    pub(crate) is_last: bool,
+    requests: Requests,
 }
 
 impl Queue {
-    /// Creates the queue for the alerts after `last_number`.
-    pub(super) fn new(last_number: Option<u64>) -> Self {
-        let queue = Self::with_bound(QUEUED_RECORDS_MAX);
-        queue.lock().next_number = last_number.map(|number| number + 1);
-        queue
+    /// Creates the queue for the alerts after `latest`.
+    pub(crate) fn new(latest: ArchiveCursor, progress_at: Arc<Mutex<Instant>>) -> Self {
+        Self { state: Mutex::new(QueueState { latest, ..QueueState::default() }), changed: Condvar::new(), progress_at }
     }
 
-    pub(super) fn with_bound(records_max: usize) -> Self {
-        Self { state: Mutex::default(), changed: Condvar::new(), hurry: Condvar::new(), records_max }
+    /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
+    pub(crate) fn push(&self, rows: impl Iterator<Item = Row>) {
+        let mut state = lock(&self.state);
+        let is_dropping = state.is_closed || (state.bytes >= QUEUED_BYTES_MAX && self.is_stalled(&state));
+        let was_empty = state.rows.is_empty();
+        let latest = state.latest;
+        for row in rows.filter(|row| row.cursor > latest) {
+            state.latest = row.cursor;
+            if is_dropping {
+                state.requested.skips += 1;
+            } else {
+                state.bytes += size_of::<Row>() + row.size();
+                state.rows.push(row);
+            }
+        }
+        if was_empty || state.is_half_full() {
+            self.changed.notify_all();
+        }
     }
 
-    /// Adds a batch. If there is no room within [`PUSH_WAIT_MAX`], the batch is dropped and counted. Later batches are
-    /// then dropped without waiting until there is room again.
-    pub(super) fn push(&self, batch: Vec<HistoryRecord>) {
-        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
-        let first = first.record.number;
-        let next = last.record.number + 1;
-        let full = |state: &mut QueueState| {
-            // A batch above the limit is accepted when the queue is empty, otherwise it would always be dropped.
-            !state.closed && state.queued_records > 0 && state.queued_records + batch.len() > self.records_max
-        };
-        let state = self.lock();
-        let timeout = if state.is_dropping { Duration::ZERO } else { PUSH_WAIT_MAX };
-        let (mut state, waited) =
-            self.changed.wait_timeout_while(state, timeout, full).unwrap_or_else(|poisoned| poisoned.into_inner());
-        // The node got a snapshot instead of the log entries, or stopped before it wrote their alerts.
-        state.dropped_records += state.next_number.map_or(0, |expected| first.saturating_sub(expected));
-        state.next_number = Some(next);
-        state.is_dropping = waited.timed_out();
-        if state.closed || state.is_dropping {
-            state.dropped_records += batch.len() as u64;
-            return;
+    /// Continues after this position.
+    pub(crate) fn skip_to(&self, latest: ArchiveCursor) {
+        let mut state = lock(&self.state);
+        if latest > state.latest {
+            state.latest = latest;
+            state.requested.skips += 1;
+            self.changed.notify_all();
         }
-        state.queued_records += batch.len();
-        if self.is_half_full(&state) {
-            state.congested_at.get_or_insert_with(Instant::now);
-            self.hurry.notify_all();
-        }
-        state.accepted_batches += 1;
-        state.batches.push_back(batch);
-        drop(state);
+    }
+
+    /// Returns the latest position if searches lack alerts up to there for longer than it takes to add them.
+    pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
+        let state = lock(&self.state);
+        (state.requested.skips > state.done.skips || self.is_stalled(&state)).then_some(state.latest)
+    }
+
+    /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and then for at most `timeout`.
+    pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
+        let is_urgent = |state: &QueueState| state.is_closed || state.requested != state.done || state.is_half_full();
+        let state = self.wait(lock(&self.state), pause, is_urgent);
+        let mut state = self.wait(state, timeout, |state| is_urgent(state) || !state.rows.is_empty());
+        *lock(&self.progress_at) = Instant::now();
+        state.bytes = 0;
+        let (latest, requests, is_last) = (state.latest, state.requested, state.is_closed);
+        let must_flush = is_last || requests.flushes > state.done.flushes;
+        Work { rows: std::mem::take(&mut state.rows), latest, must_flush, is_last, requests }
+    }
+
+    pub(crate) fn finish(&self, work: &Work) {
+        let flushes = if work.is_last { u64::MAX } else { work.requests.flushes };
+        lock(&self.state).done = Requests { flushes, ..work.requests };
         self.changed.notify_all();
     }
 
-    /// Takes all queued batches, up to about `records_max` records, and waits up to `timeout` for the first one.
-    /// Returns `None` when the queue is closed and empty.
-    pub(super) fn take(&self, records_max: usize, timeout: Duration) -> Option<Vec<HistoryRecord>> {
-        let idle = |state: &mut QueueState| state.batches.is_empty() && !state.closed;
-        let (mut state, _) = self
-            .changed
-            .wait_timeout_while(self.lock(), timeout, idle)
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
-        if state.batches.is_empty() && state.closed {
-            return None;
+    /// Waits until all alerts that were added before are on disk. Returns false if the writer has stalled.
+    pub(crate) fn flush(&self) -> bool {
+        let mut state = lock(&self.state);
+        state.requested.flushes += 1;
+        let goal = state.requested.flushes;
+        self.changed.notify_all();
+        while state.done.flushes < goal && !self.is_stalled(&state) {
+            state = self.wait(state, Duration::from_millis(100), |state| state.done.flushes >= goal);
         }
-        let mut taken = Vec::new();
-        while taken.len() < records_max
-            && let Some(batch) = state.batches.pop_front()
-        {
-            state.queued_records -= batch.len();
-            state.taken_batches += 1;
-            taken.extend(batch);
-        }
-        state.congested_at = self.is_half_full(&state).then(Instant::now);
-        drop(state);
-        self.changed.notify_all();
-        Some(taken)
+        state.done.flushes >= goal
     }
 
-    /// Pauses the writer so that more batches share the next write. Returns after `interval`, or earlier when a caller
-    /// waits or the queue fills up.
-    pub(super) fn rest(&self, interval: Duration) {
-        let may_rest = |state: &mut QueueState| {
-            !state.closed && state.awaited_batches <= state.written_batches && !self.is_half_full(state)
-        };
-        drop(self.hurry.wait_timeout_while(self.lock(), interval, may_rest));
+    /// Whether the queue has this many bytes although the writer works.
+    pub(crate) fn exceeds(&self, bytes: usize) -> bool {
+        let state = lock(&self.state);
+        state.bytes >= bytes && !self.is_stalled(&state)
     }
 
-    /// Returns whether the queue is half full although the writer works.
-    pub(super) fn is_congested(&self, now: Instant) -> bool {
-        self.lock().congested_at.is_some_and(|since| now < since + STALL_MAX)
+    /// Sets the result of the last write, and returns whether it has changed.
+    pub(crate) fn set_write_error(&self, error: Option<String>) -> bool {
+        std::mem::replace(&mut lock(&self.state).write_error, error.clone()) != error
     }
 
-    fn is_half_full(&self, state: &QueueState) -> bool {
-        state.queued_records > self.records_max / 2
+    /// Returns the number of queued alerts, and why writes fail.
+    pub(crate) fn status(&self) -> (usize, Option<String>) {
+        let state = lock(&self.state);
+        (state.rows.len(), state.write_error.clone())
     }
 
-    /// Marks all taken batches as written.
-    pub(super) fn confirm_written(&self) {
-        let mut state = self.lock();
-        state.written_batches = state.taken_batches;
-        drop(state);
+    /// Queued alerts are still written, later ones are dropped.
+    pub(crate) fn close(&self) {
+        lock(&self.state).is_closed = true;
         self.changed.notify_all();
     }
 
-    /// Waits until all batches accepted before the call are written. Returns false after `timeout`.
-    pub(super) fn wait_until_written(&self, timeout: Duration) -> bool {
-        let deadline = Instant::now() + timeout;
-        let mut state = self.lock();
-        let goal = state.accepted_batches;
-        state.awaited_batches = goal;
-        self.hurry.notify_all();
-        let (state, waited) = self
-            .changed
-            .wait_timeout_while(state, deadline.saturating_duration_since(Instant::now()), |state| {
-                state.written_batches < goal
-            })
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
-        drop(state);
-        !waited.timed_out()
+    pub(crate) fn is_closed(&self) -> bool {
+        lock(&self.state).is_closed
     }
 
-    /// Closes the queue: queued batches can still be taken, new ones are dropped.
-    pub(super) fn close(&self) {
-        self.lock().closed = true;
-        self.changed.notify_all();
-        self.hurry.notify_all();
+    fn is_stalled(&self, state: &QueueState) -> bool {
+        state.write_error.is_some() || lock(&self.progress_at).elapsed() > STALL_MAX
     }
 
-    pub(super) fn is_closed(&self) -> bool {
-        self.lock().closed
+    fn wait<'a>(
+        &self,
+        state: MutexGuard<'a, QueueState>,
+        timeout: Duration,
+        is_over: impl Fn(&QueueState) -> bool,
+    ) -> MutexGuard<'a, QueueState> {
+        self.changed.wait_timeout_while(state, timeout, |state| !is_over(state)).unwrap_or_else(PoisonError::into_inner).0
     }
+}
 
-    pub(super) fn queued_records(&self) -> usize {
-        self.lock().queued_records
-    }
-
-    pub(super) fn dropped_records(&self) -> u64 {
-        self.lock().dropped_records
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueueState> {
-        // Every statement leaves the state consistent, so a panic cannot have damaged it.
-        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+impl QueueState {
+    fn is_half_full(&self) -> bool {
+        self.bytes >= QUEUED_BYTES_MAX / 2
     }
 }

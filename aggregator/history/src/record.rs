@@ -3,9 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bytes::Bytes;
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Fingerprint, Priority, ProcessSummary};
-use tiercel_proto::AlertId;
-use tiercel_state::{AlertOutcome, ArchiveAlert, Record, Sender, UnixMillis};
+use tiercel_proto::{AlertId, v1};
+use tiercel_state::{AlertOutcome, ArchiveAlert, ArchiveCursor, Record, Sender, UnixMillis, rfc3339};
+use uuid::Uuid;
 
 /// Position of an alert in the Raft log; the same on every member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,17 +20,97 @@ pub struct Position {
     pub offset: u32,
 }
 
-/// An accepted alert with its outcome and log position. `received_at` never decreases along the log. The alert is
-/// decoded later by the writer thread.
+/// An accepted alert on its way into a block. `received_at` never decreases along the log.
 #[derive(Debug, Clone)]
-pub(super) struct HistoryRecord {
-    pub(super) position: Position,
-    pub(super) record: Record,
+pub(crate) struct Row {
+    pub(crate) cursor: ArchiveCursor,
+    pub(crate) alert_id: AlertId,
+    pub(crate) fingerprint: u128,
+    pub(crate) seen: u64,
+    pub(crate) sender: Sender,
+    pub(crate) outcome: AlertOutcome,
+    /// An encoded [`v1::Alert`].
+    pub(crate) body: Bytes,
+    /// An encoded [`v1::AlertProcesses`].
+    pub(crate) processes: Bytes,
 }
 
-impl HistoryRecord {
-    pub(super) fn cursor(&self) -> Cursor {
-        Cursor { received_at: self.record.received_at, position: self.position }
+impl Row {
+    pub(crate) fn new(log_index: u64, offset: u32, record: Record) -> Self {
+        let Record { id: alert_id, number, received_at, alert, outcome, seen } = record;
+        let cursor = ArchiveCursor { received_at, log_index, offset, number };
+        let (fingerprint, sender) = (alert.fingerprint, alert.sender);
+        Self { cursor, alert_id, fingerprint, seen, sender, outcome, body: alert.body, processes: alert.processes }
+    }
+
+    pub(crate) fn of_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
+        let ArchiveAlert { alert_id, fingerprint: Fingerprint(fingerprint), seen, outcome, sender, alert, .. } = alert;
+        let mut message = v1::Alert::from(&*alert);
+        let processes = v1::AlertProcesses { processes: std::mem::take(&mut message.processes) }.encode_to_vec().into();
+        Self { cursor, alert_id, fingerprint, seen, sender, outcome, body: message.encode_to_vec().into(), processes }
+    }
+
+    /// Bytes before compression.
+    pub(crate) fn size(&self) -> usize {
+        self.body.len() + self.processes.len()
+    }
+
+    /// Returns a position between the previous alert of the cluster and this one.
+    pub(crate) fn before(&self) -> ArchiveCursor {
+        let ArchiveCursor { received_at, log_index, offset, number } = self.cursor;
+        let log_index = log_index.saturating_sub(u64::from(offset == 0));
+        ArchiveCursor { received_at, log_index, offset: offset.wrapping_sub(1), number: number.saturating_sub(1) }
+    }
+}
+
+/// The alerts after one position, up to and including another. A position need not be that of an alert; its number is
+/// that of the last alert up to there.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) after: ArchiveCursor,
+    pub(crate) through: ArchiveCursor,
+}
+
+impl Span {
+    pub(crate) const ALL: Self = Self {
+        after: ArchiveCursor { received_at: UnixMillis(0), log_index: 0, offset: 0, number: 0 },
+        through: ArchiveCursor { received_at: UnixMillis(u64::MAX), log_index: 0, offset: 0, number: u64::MAX },
+    };
+
+    /// Returns the spans before and between these that contain alerts, oldest first. Numbers can also decrease, in a
+    /// cluster that was restored from a backup.
+    pub(crate) fn between(mut spans: Vec<Self>) -> Vec<Self> {
+        spans.sort_unstable();
+        let mut after = Self::ALL.after;
+        let before = |span: Self| {
+            let gap = Self { after, through: span.after };
+            after = after.max(span.through);
+            (gap.after < gap.through && gap.after.number != gap.through.number).then_some(gap)
+        };
+        spans.into_iter().filter_map(before).collect()
+    }
+
+    /// Number of alerts that the cluster has accepted in the span.
+    pub(crate) fn alerts(self) -> u64 {
+        self.through.number.saturating_sub(self.after.number)
+    }
+
+    pub(crate) fn contains(self, cursor: ArchiveCursor) -> bool {
+        self.after < cursor && cursor <= self.through
+    }
+
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.after < other.through && other.after < self.through
+    }
+
+    /// Returns such as "300 alerts received between … and …" for spans in ascending order; `None` if there are none.
+    pub(crate) fn describe(spans: &[Self]) -> Option<String> {
+        let (from, until) = (spans.first()?.after.received_at, rfc3339(spans.last()?.through.received_at));
+        let alerts: u64 = spans.iter().map(|span| span.alerts()).sum();
+        Some(match from {
+            UnixMillis(0) => format!("up to {alerts} alerts received until {until}"),
+            from => format!("{alerts} alerts received between {} and {until}", rfc3339(from)),
+        })
     }
 }
 
@@ -40,21 +124,22 @@ pub struct Cursor {
     pub position: Position,
 }
 
-/// Sortable form of a [`Cursor`] in the file.
-pub(super) type Key = (u64, u64, u32);
+/// Sortable form of a [`Cursor`].
+pub(crate) type Key = (u64, u64, u32);
 
 impl Cursor {
-    /// Returns a cursor that sorts before all alerts received at this time.
-    pub(super) fn first_at(received_at: UnixMillis) -> Self {
-        Self { received_at, position: Position { log_index: 0, offset: 0 } }
-    }
-
-    pub(super) fn key(self) -> Key {
+    pub(crate) fn key(self) -> Key {
         (self.received_at.0, self.position.log_index, self.position.offset)
     }
 
-    pub(super) fn from_key((received_at, log_index, offset): Key) -> Self {
+    pub(crate) fn from_key((received_at, log_index, offset): Key) -> Self {
         Self { received_at: UnixMillis(received_at), position: Position { log_index, offset } }
+    }
+}
+
+impl From<ArchiveCursor> for Cursor {
+    fn from(ArchiveCursor { received_at, log_index, offset, .. }: ArchiveCursor) -> Self {
+        Self { received_at, position: Position { log_index, offset } }
     }
 }
 
@@ -137,6 +222,50 @@ impl From<ArchiveAlert> for HistoryAlert {
             priority: archived.alert.priority,
             processes: archived.alert.processes.clone(),
             alert_json: archived.alert.to_falco_json(),
+        }
+    }
+}
+
+/// Stored form of [`AlertOutcome`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum StoredOutcome<'a> {
+    #[serde(borrow)]
+    Notified(Vec<&'a str>),
+    Duplicate(AlertId),
+    RateLimited,
+    NoRoute,
+    Silenced(Uuid, &'a str),
+    Acknowledged(&'a str),
+    Inhibited(AlertId),
+    Muted(&'a str),
+}
+
+impl<'a> StoredOutcome<'a> {
+    pub(crate) fn of(outcome: &'a AlertOutcome) -> Self {
+        match outcome {
+            AlertOutcome::Notified { receivers } => Self::Notified(receivers.iter().map(AsRef::as_ref).collect()),
+            AlertOutcome::Duplicate { of } => Self::Duplicate(*of),
+            AlertOutcome::RateLimited => Self::RateLimited,
+            AlertOutcome::NoRoute => Self::NoRoute,
+            AlertOutcome::Silenced { by, author } => Self::Silenced(*by, author),
+            AlertOutcome::Acknowledged { by } => Self::Acknowledged(by),
+            AlertOutcome::Inhibited { by } => Self::Inhibited(*by),
+            AlertOutcome::Muted { by } => Self::Muted(by),
+        }
+    }
+
+    pub(crate) fn to_outcome(&self) -> AlertOutcome {
+        match self {
+            Self::Notified(receivers) => {
+                AlertOutcome::Notified { receivers: receivers.iter().map(|name| (*name).into()).collect() }
+            }
+            Self::Duplicate(of) => AlertOutcome::Duplicate { of: *of },
+            Self::RateLimited => AlertOutcome::RateLimited,
+            Self::NoRoute => AlertOutcome::NoRoute,
+            Self::Silenced(by, author) => AlertOutcome::Silenced { by: *by, author: (*author).into() },
+            Self::Acknowledged(by) => AlertOutcome::Acknowledged { by: (*by).into() },
+            Self::Inhibited(by) => AlertOutcome::Inhibited { by: *by },
+            Self::Muted(by) => AlertOutcome::Muted { by: (*by).into() },
         }
     }
 }

@@ -1,193 +1,247 @@
-//! Segments: files of blocks and their columns that never change. Their deletion frees disk space at once, unlike a removal from a table.
+//! Segments: files of consecutive blocks that never change. There is no index that could disagree with them: the history
+//! is what the headers of the blocks say, and each span between two blocks is a gap.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 
-use serde::{Deserialize, Serialize};
-use tiercel_disk::PacedFile;
+use tiercel_disk::{DiskError, PacedFile};
+use tiercel_state::{ArchiveCursor, UnixMillis};
 
-use super::HistoryError;
-use super::block::Row;
-use super::columns::{ColumnsBuilder, Part};
-use super::record::Key;
-use super::shares::Usage;
+use crate::block::{self, Block, BlockFile, BlockWriter, Entry, Location, MAGIC, ROWS_MAX};
+use crate::record::{Row, Span};
+use crate::shares::Usage;
+use crate::{HistoryError, Retention, lock};
 
-const EXTENSION: &str = "segment";
+const EXTENSION: &str = "alerts";
 
-/// All segments by the key of their first block. Their ranges of keys do not overlap.
-pub(super) type Segments = BTreeMap<Key, Arc<Segment>>;
+/// Extension of a file that is being written.
+const PARTIAL: &str = "partial";
 
-/// What the index stores about a segment.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct SegmentInfo {
-    /// Number in the file name. It is not used again while the process runs.
-    pub(super) id: u64,
-    /// Keys of the first and the last block.
-    pub(super) first: Key,
-    pub(super) last: Key,
-    /// Position of the newest alert.
-    pub(super) newest: Key,
-    /// Its total is the size of the blocks.
-    pub(super) usage: Usage,
-    /// Size of the columns, which follow the blocks.
-    columns: u64,
-}
+/// Blocks of less size and with few alerts are merged when their segment is rewritten.
+const SMALL_BLOCK_BYTES: u64 = 64 << 10;
 
-impl SegmentInfo {
-    /// Size of the file.
-    pub(super) fn bytes(&self) -> u64 {
-        self.usage.total() + self.columns
-    }
-}
-
-/// A segment. The file is deleted when it is neither in the index nor used by a query.
 #[derive(Debug)]
-pub(super) struct Segment {
-    pub(super) info: SegmentInfo,
-    path: PathBuf,
-    is_indexed: AtomicBool,
-    /// Whether a failed read has been logged. Each query reads many blocks.
-    has_failed: AtomicBool,
+pub(crate) struct Segment {
+    pub(crate) span: Span,
+    pub(crate) blocks: Vec<Arc<Block>>,
+    pub(crate) bytes: u64,
+    /// Read when the history is full for the first time.
+    pub(crate) usage: OnceLock<Usage>,
+    file: Arc<BlockFile>,
 }
 
 impl Segment {
-    fn new(directory: &Path, info: SegmentInfo) -> Self {
-        let path = directory.join(info.id.to_string()).with_extension(EXTENSION);
-        Self { info, path, is_indexed: AtomicBool::new(false), has_failed: AtomicBool::new(false) }
+    fn new(file: Arc<BlockFile>, blocks: Vec<Arc<Block>>) -> Arc<Self> {
+        let ends = blocks.first().zip(blocks.last());
+        let span = ends.map(|(first, last)| Span { after: first.span().after, through: last.span().through });
+        let bytes = blocks.iter().map(|block| block.length).sum();
+        Arc::new(Self { span: span.unwrap_or_default(), blocks, bytes, usage: OnceLock::new(), file })
+    }
+}
+
+/// A directory of segments, whose spans do not overlap.
+#[derive(Debug)]
+pub(crate) struct Segments {
+    pub(crate) directory: PathBuf,
+    pub(crate) retention: Retention,
+    /// Oldest first.
+    list: Mutex<Vec<Arc<Segment>>>,
+    /// Held while files are replaced.
+    pub(crate) changing: Mutex<()>,
+    /// When the disk has last completed something.
+    pub(crate) progress_at: Arc<Mutex<Instant>>,
+    /// The locked directory.
+    _lock: File,
+}
+
+impl Segments {
+    /// Opens or creates the directory. Keeps what is intact of damaged files, and each alert once if files overlap, as
+    /// after a crash.
+    pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
+        let failed = |error| HistoryError::file(directory, error);
+        let locked = fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(failed)?;
+        // Some network file systems lock no directories.
+        if let Err(TryLockError::WouldBlock) = locked.try_lock() {
+            return Err(HistoryError::file(directory, DiskError::InUse));
+        }
+        let mut found = Vec::new();
+        for entry in fs::read_dir(directory).map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            match path.extension().and_then(|extension| extension.to_str()) {
+                Some(EXTENSION) => found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?),
+                Some(PARTIAL) => fs::remove_file(&path).map_err(failed)?,
+                Some(_) | None => {}
+            }
+        }
+        found.sort_by_key(|(segment, _)| (segment.span.after, std::cmp::Reverse(segment.span.through)));
+        let (mut list, mut others) = (Vec::<Arc<Segment>>::new(), Vec::new());
+        for (segment, is_intact) in found {
+            let is_next = list.last().is_none_or(|last| last.span.through <= segment.span.after);
+            if is_intact && is_next { list.push(segment) } else { others.push(segment) }
+        }
+        let (list, progress_at) = (Mutex::new(list), Arc::new(Mutex::new(Instant::now())));
+        let segments =
+            Self { directory: directory.to_owned(), retention, list, changing: Mutex::new(()), progress_at, _lock: locked };
+        for segment in others {
+            segments.insert(&segment.blocks, &[])?;
+            segment.file.is_obsolete.store(true, Ordering::Relaxed);
+        }
+        Ok(segments)
     }
 
-    /// Says whether the index contains the segment.
-    pub(super) fn set_indexed(&self, is_indexed: bool) {
-        self.is_indexed.store(is_indexed, Ordering::Relaxed);
+    pub(crate) fn list(&self) -> Vec<Arc<Segment>> {
+        lock(&self.list).clone()
     }
 
-    /// Reads a block. It is empty if the file is missing or unreadable: its alerts are lost, but all others must remain
-    /// available.
-    pub(super) fn read(&self, offset: u64, length: u64) -> Vec<u8> {
-        let read = || {
-            let mut file = File::open(&self.path)?;
-            file.seek(SeekFrom::Start(offset))?;
-            let length = length.min(self.info.bytes());
-            let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or_default());
-            file.take(length).read_to_end(&mut bytes)?;
-            Ok(bytes)
+    /// Returns the blocks that are not known to be damaged, oldest first.
+    pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
+        lock(&self.list).iter().flat_map(|it| &it.blocks).filter(|block| !block.is_damaged()).cloned().collect()
+    }
+
+    /// Adds those alerts of the blocks that lie neither in a segment nor in one of the `reserved` spans.
+    pub(crate) fn insert(&self, blocks: &[Arc<Block>], reserved: &[Span]) -> Result<(), HistoryError> {
+        let _changing = lock(&self.changing);
+        self.remove_damaged_blocks()?;
+        let end = Span { after: Span::ALL.through, through: Span::ALL.through };
+        let known = self.list().into_iter().map(|segment| segment.span).chain(reserved.iter().copied()).chain([end]);
+        for hole in Span::between(known.collect()) {
+            let (mut new, mut bytes) = (Vec::new(), 0);
+            for block in blocks.iter().filter(|block| block.span().overlaps(hole)) {
+                new.push(Arc::clone(block));
+                bytes += block.length;
+                if bytes >= self.retention.segment_bytes() {
+                    self.replace(&[], &self.rewrite(&std::mem::take(&mut new), hole, |_| true)?)?;
+                    bytes = 0;
+                }
+            }
+            self.replace(&[], &self.rewrite(&new, hole, |_| true)?)?;
+        }
+        Ok(())
+    }
+
+    /// Call it with `changing` locked.
+    pub(crate) fn remove_damaged_blocks(&self) -> Result<(), HistoryError> {
+        let mut damaged = self.list().into_iter().filter(|it| it.blocks.iter().any(|block| block.is_damaged()));
+        damaged.try_for_each(|segment| self.replace(std::slice::from_ref(&segment), &segment.blocks))
+    }
+
+    /// Returns blocks with those alerts of the span that are kept.
+    pub(crate) fn rewrite(
+        &self,
+        blocks: &[Arc<Block>],
+        span: Span,
+        mut is_kept: impl FnMut(&Entry) -> bool,
+    ) -> Result<Vec<Arc<Block>>, HistoryError> {
+        let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention.block_bytes());
+        for block in blocks {
+            *lock(&self.progress_at) = Instant::now();
+            let Some(entries) = block.read(|reader| reader.entries())? else { continue };
+            let kept = (0..).zip(&entries).filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
+            let rows: Vec<u32> = kept.map(|(row, _)| row).collect();
+            let part = Span { after: block.span().after.max(span.after), through: block.span().through.min(span.through) };
+            let is_small = block.length < SMALL_BLOCK_BYTES && rows.len() < ROWS_MAX / 4;
+            if rows.len() == entries.len() && part == block.span() && !is_small {
+                writer.jump_to(part.through);
+                writer.blocks.push(Arc::clone(block));
+                continue;
+            }
+            let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else { continue };
+            if writer.span() == Span::default() || writer.span().through.number != part.after.number {
+                writer.jump_to(part.after);
+            }
+            alerts.into_iter().for_each(|(cursor, alert)| drop(writer.push(&Row::of_alert(cursor, alert))));
+            writer.extend_to(part.through);
+        }
+        writer.finish_block();
+        Ok(writer.blocks)
+    }
+
+    /// Writes the blocks that are intact, which are in ascending order, and then removes the old segments. Call it with
+    /// `changing` locked.
+    pub(crate) fn replace(&self, old: &[Arc<Segment>], blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
+        let mut intact = Vec::new();
+        for block in blocks {
+            intact.extend(block.read(|reader| reader.verify())?.map(|bytes| (block, bytes)));
+        }
+        let mut new = Vec::new();
+        for run in intact.chunk_by(|(left, _), (right, _)| left.span().through.number == right.span().after.number) {
+            let UnixMillis(after) = run[0].0.span().after.received_at;
+            let path = self.directory.join(format!("{after:013}-{}.{EXTENSION}", uuid::Uuid::new_v4().simple()));
+            // Until all files are written, an error deletes them.
+            let file = Arc::new(BlockFile { path, is_obsolete: AtomicBool::new(true) });
+            self.write_file(&file.path, run.iter().map(|(_, bytes)| &**bytes))?;
+            let mut end = 0;
+            let blocks = run.iter().map(|(block, _)| {
+                end += block.length;
+                Arc::new(Block::at(block.summary, block.length, Location::File(Arc::clone(&file), end - block.length)))
+            });
+            new.push(Segment::new(Arc::clone(&file), blocks.collect()));
+        }
+        new.iter().for_each(|segment| segment.file.is_obsolete.store(false, Ordering::Relaxed));
+        old.iter().for_each(|segment| segment.file.is_obsolete.store(true, Ordering::Relaxed));
+        let mut list = lock(&self.list);
+        list.retain(|segment| !old.iter().any(|old| Arc::ptr_eq(old, segment)));
+        list.extend(new);
+        list.sort_by_key(|segment| segment.span);
+        Ok(())
+    }
+
+    /// The file is complete and on disk when it gets its name.
+    pub(crate) fn write_file<'a>(&self, path: &Path, parts: impl IntoIterator<Item = &'a [u8]>) -> Result<(), HistoryError> {
+        let partial = path.with_extension(PARTIAL);
+        let write = || {
+            let mut file = PacedFile::create(&partial)?;
+            for part in parts {
+                file.write_all(part)?;
+                *lock(&self.progress_at) = Instant::now();
+            }
+            file.sync_all()?;
+            fs::rename(&partial, path)?;
+            File::open(&self.directory)?.sync_all()
         };
-        read().unwrap_or_else(|error: io::Error| {
-            self.report(&error);
-            Vec::new()
+        write().map_err(|error| {
+            // Only frees disk space. The first error is the one to report.
+            drop(fs::remove_file(&partial));
+            HistoryError::file(&self.directory, error)
         })
     }
 
-    /// Reads columns; returns `None` if they are damaged.
-    pub(super) fn read_columns(&self, names: &[&str]) -> Option<Part> {
-        let read = |offset, length| Cow::Owned(self.read(self.info.usage.total().saturating_add(offset), length));
-        let part = Part::read(self.info.columns, read, names);
-        if part.is_none() {
-            self.report(&io::ErrorKind::InvalidData.into());
+    /// Renames the segments with alerts of a later time, so that the history ignores them. Returns whether there were any.
+    pub(crate) fn set_aside_after(self, now: UnixMillis) -> Result<bool, HistoryError> {
+        let later: Vec<_> = self.list().into_iter().filter(|it| it.span.through.received_at > now).collect();
+        for path in later.iter().map(|segment| &segment.file.path) {
+            let aside = path.with_added_extension("later");
+            fs::rename(path, &aside).map_err(|error| HistoryError::file(path, error))?;
+            tracing::warn!(path = %aside.display(), "history has alerts from the future, which would hide new ones; set them aside");
         }
-        part
-    }
-
-    fn report(&self, error: &io::Error) {
-        if !self.has_failed.swap(true, Ordering::Relaxed) {
-            tracing::error!(path = %self.path.display(), %error, "failed to read history segment, its alerts are lost");
-        }
-    }
-
-    fn error(&self, source: io::Error) -> HistoryError {
-        HistoryError::Segment { path: self.path.clone(), source }
+        Ok(!later.is_empty())
     }
 }
 
-impl Drop for Segment {
-    fn drop(&mut self) {
-        if !*self.is_indexed.get_mut()
-            && let Err(error) = fs::remove_file(&self.path)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::error!(path = %self.path.display(), %error, "failed to delete history segment");
+/// Reads the headers in a file. Returns its blocks, and whether it consists of nothing else.
+fn scan(path: &Path) -> io::Result<(Arc<Segment>, bool)> {
+    let file = Arc::new(BlockFile { path: path.to_owned(), is_obsolete: AtomicBool::new(false) });
+    let length = fs::metadata(path)?.len();
+    let (mut blocks, mut offset, mut content) = (Vec::new(), 0, None);
+    while offset < length {
+        match Block::open(Location::File(Arc::clone(&file), offset), length - offset) {
+            Ok(block) => {
+                offset += block.length;
+                blocks.push(Arc::new(block));
+            }
+            Err(error) if block::is_damage(&error) => {
+                tracing::error!(path = %path.display(), offset, %error, "a block of the history is damaged");
+                let content = content.get_or_insert_with(|| fs::read(path).unwrap_or_default());
+                let mut starts = memchr::memmem::find_iter(content, &MAGIC).map(|start| start as u64);
+                offset = starts.find(|start| *start > offset).unwrap_or(length);
+            }
+            Err(error) => return Err(error),
         }
     }
-}
-
-/// Opens the segments of the index and deletes all others: a crash can leave some.
-pub(super) fn open(directory: &Path, infos: Vec<SegmentInfo>) -> Result<Segments, HistoryError> {
-    let failed = |source| HistoryError::Segment { path: directory.to_owned(), source };
-    fs::create_dir_all(directory).map_err(failed)?;
-    let mut segments = Segments::new();
-    for info in infos {
-        let segment = Segment::new(directory, info);
-        segment.set_indexed(true);
-        match fs::metadata(&segment.path) {
-            Ok(metadata) if metadata.len() == segment.info.bytes() => {}
-            Ok(_) => segment.report(&io::ErrorKind::UnexpectedEof.into()),
-            Err(error) => segment.report(&error),
-        }
-        segments.insert(segment.info.first, Arc::new(segment));
-    }
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
-        let is_segment = path.extension().is_some_and(|extension| extension == EXTENSION);
-        if is_segment && !segments.values().any(|segment| segment.path == path) {
-            fs::remove_file(&path).map_err(failed)?;
-        }
-    }
-    Ok(segments)
-}
-
-/// A segment that is being written.
-pub(super) struct SegmentWriter {
-    segment: Segment,
-    file: io::BufWriter<PacedFile>,
-    length: u64,
-    columns: ColumnsBuilder,
-}
-
-impl SegmentWriter {
-    pub(super) fn create(directory: &Path, id: u64) -> Result<Self, HistoryError> {
-        let segment = Segment::new(directory, SegmentInfo { id, ..SegmentInfo::default() });
-        let file = PacedFile::create(&segment.path).map_err(|source| segment.error(source))?;
-        Ok(Self { segment, file: io::BufWriter::new(file), length: 0, columns: ColumnsBuilder::default() })
-    }
-
-    /// Adds an alert of the next blocks to the columns and to the usage of its sender.
-    pub(super) fn count(&mut self, row: &Row<'_>) {
-        self.segment.info.newest = row.cursor().key();
-        self.segment.info.usage.add(row);
-        self.columns.add(row);
-    }
-
-    /// Appends a block and returns its offset.
-    pub(super) fn write(&mut self, key: Key, bytes: &[u8]) -> Result<u64, HistoryError> {
-        self.file.write_all(bytes).map_err(|source| self.segment.error(source))?;
-        let offset = self.length;
-        self.length += bytes.len() as u64;
-        let info = &mut self.segment.info;
-        info.first = if offset == 0 { key } else { info.first };
-        info.last = key;
-        Ok(offset)
-    }
-
-    /// Returns the segment when it is on disk, or `None` if it is empty.
-    pub(super) fn finish(mut self) -> Result<Option<Arc<Segment>>, HistoryError> {
-        if self.length == 0 {
-            return Ok(None);
-        }
-        let directory = self.segment.path.parent().unwrap_or(Path::new("."));
-        let columns = self.columns.finish()?;
-        self.segment.info.columns = columns.len() as u64;
-        let written = self
-            .file
-            .write_all(&columns)
-            .and_then(|()| self.file.flush())
-            .and_then(|()| self.file.get_ref().sync_all());
-        let synced = written.and_then(|()| File::open(directory)?.sync_all());
-        synced.map_err(|source| self.segment.error(source))?;
-        Ok(Some(Arc::new(self.segment)))
-    }
+    let is_intact = content.is_none() && !blocks.is_empty();
+    Ok((Segment::new(file, blocks), is_intact))
 }

@@ -3,15 +3,18 @@
 //! Label values come from alerts, and short-lived pods create new ones all the time. So the number of series is
 //! limited, and inactive series expire.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
-use prost::{DecodeError, Message as _};
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
-use tiercel_proto::v1;
-use tiercel_state::{StoredAlert, UnixMillis};
+use tiercel_alert::Priority;
+use tiercel_proto::view::AlertView;
+use tiercel_state::{ArchiveCursor, UnixMillis};
+
+/// Name of the file with the counts, in the directory of the segments.
+pub(crate) const FILE_NAME: &str = "series";
 
 /// Limit for series with all labels. Prometheus handles this number from one target without difficulty, and a scrape
 /// stays below about 4 MiB.
@@ -58,74 +61,6 @@ impl SeriesLabels {
     }
 }
 
-/// The labels of a stored alert. Created for each alert without copying text.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct AlertLabels {
-    rule: Text,
-    priority: u8,
-    hostname: Text,
-    source: Bytes,
-    k8s_ns_name: Bytes,
-    k8s_pod_name: Bytes,
-    tags: Vec<Bytes>,
-}
-
-impl AlertLabels {
-    /// Decodes the labels of an alert. Fails if its body is no Protobuf message.
-    pub(super) fn of(alert: &StoredAlert) -> Result<Self, DecodeError> {
-        let v1::AlertLabels { source, fields, tags } = v1::AlertLabels::decode(alert.body.clone())?;
-        let value = |name: &str| {
-            let field = fields.iter().find(|field| field.name == name);
-            field.and_then(|field| field.value.as_ref()).map(|value| value.text.clone()).unwrap_or_default()
-        };
-        Ok(Self {
-            rule: alert.rule.clone(),
-            priority: alert.priority.number(),
-            hostname: alert.hostname.clone(),
-            k8s_ns_name: value("k8s.ns.name"),
-            k8s_pod_name: value("k8s.pod.name"),
-            source,
-            tags,
-        })
-    }
-
-    pub(super) fn source(&self) -> &str {
-        text(&self.source)
-    }
-}
-
-/// The text was valid UTF-8 when the alert was accepted.
-fn text(bytes: &Bytes) -> &str {
-    std::str::from_utf8(bytes).unwrap_or_default()
-}
-
-impl From<&AlertLabels> for SeriesLabels {
-    fn from(labels: &AlertLabels) -> Self {
-        let tags = labels.tags.iter().map(text).collect::<Vec<_>>().join(",");
-        Self {
-            rule: labels.rule.to_string(),
-            priority: labels.priority,
-            hostname: labels.hostname.to_string(),
-            source: labels.source().to_owned(),
-            k8s_ns_name: text(&labels.k8s_ns_name).to_owned(),
-            k8s_pod_name: text(&labels.k8s_pod_name).to_owned(),
-            tags: if tags.is_empty() { tags } else { format!(",{tags},") },
-        }
-    }
-}
-
-/// Counts of one write, before series limits are applied.
-#[derive(Debug, Default)]
-pub(super) struct Counts(HashMap<AlertLabels, SeriesCount>);
-
-impl Counts {
-    pub(super) fn add(&mut self, labels: AlertLabels, received_at: UnixMillis) {
-        let count = self.0.entry(labels).or_default();
-        count.alerts += 1;
-        count.last_at = count.last_at.max(received_at);
-    }
-}
-
 /// Value of a series and the time of its last change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesCount {
@@ -136,29 +71,59 @@ pub struct SeriesCount {
 }
 
 /// All series, within the limits.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct SeriesTable {
-    counts: BTreeMap<SeriesLabels, SeriesCount>,
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SeriesTable {
+    pub(crate) counts: BTreeMap<SeriesLabels, SeriesCount>,
+    /// The last alert that is counted.
+    through: ArchiveCursor,
     /// Alerts counted with replaced labels since the process started.
-    overflow: u64,
+    #[serde(skip)]
+    pub(crate) overflow: u64,
+    #[serde(skip)]
+    pub(crate) file_bytes: u64,
 }
 
 impl SeriesTable {
-    pub(super) fn restore(rows: impl IntoIterator<Item = (SeriesLabels, SeriesCount)>) -> Self {
-        Self { counts: rows.into_iter().collect(), overflow: 0 }
+    /// Begins at zero if the file is missing or damaged, because it only affects dashboards.
+    pub(crate) fn read(path: &Path) -> Self {
+        let Ok(bytes) = std::fs::read(path) else { return Self::default() };
+        let intact = bytes.split_last_chunk().filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
+        let table = intact.and_then(|(bytes, _)| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| {
+            tracing::warn!(path = %path.display(), "counts of alerts are damaged, and begin at zero");
+            Self::default()
+        });
+        Self { file_bytes: bytes.len() as u64, ..table }
     }
 
-    /// Adds the counts of a write and returns the affected series.
-    pub(super) fn count(&mut self, counts: &Counts) -> SeriesUpdate {
-        let mut update = SeriesUpdate::default();
-        for (labels, more) in &counts.0 {
-            let labels = self.place(labels.into(), more.alerts);
-            let count = self.counts.entry(labels.clone()).or_default();
-            count.alerts += more.alerts;
-            count.last_at = count.last_at.max(more.last_at);
-            *update.0.entry(labels).or_default() += more.alerts;
+    pub(crate) fn encode(&mut self) -> Vec<u8> {
+        let mut bytes = postcard::to_stdvec(self).expect("lists have a known length");
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        self.file_bytes = bytes.len() as u64;
+        bytes
+    }
+
+    /// Counts the next alerts, unless that was done before a crash.
+    pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
+        let mut counts = FxHashMap::<_, SeriesCount>::default();
+        for (cursor, alert) in &alerts[alerts.partition_point(|(cursor, _)| *cursor <= self.through)..] {
+            let texts = [alert.rule, alert.hostname, alert.source, alert.text("k8s.ns.name"), alert.text("k8s.pod.name")];
+            let count = counts.entry((texts, alert.priority.number(), &alert.tags)).or_default();
+            *count = SeriesCount { alerts: count.alerts + 1, last_at: cursor.received_at };
+            self.through = *cursor;
         }
-        update
+        for ((texts, priority, tags), more) in counts {
+            let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(str::to_owned);
+            let tags = if tags.is_empty() { String::new() } else { [",", &tags.join(","), ","].concat() };
+            let labels = SeriesLabels { rule, priority, hostname, source, k8s_ns_name, k8s_pod_name, tags };
+            let count = match self.counts.get_mut(&labels) {
+                Some(count) => count,
+                None => {
+                    let labels = self.place(labels, more.alerts);
+                    self.counts.entry(labels).or_default()
+                }
+            };
+            *count = SeriesCount { alerts: count.alerts + more.alerts, last_at: count.last_at.max(more.last_at) };
+        }
     }
 
     fn place(&mut self, labels: SeriesLabels, alerts: u64) -> SeriesLabels {
@@ -174,99 +139,35 @@ impl SeriesTable {
         self.counts.len() < series_max || self.counts.contains_key(labels)
     }
 
-    /// Reverts the counts of a failed write.
-    pub(super) fn undo(&mut self, update: &SeriesUpdate) {
-        for (labels, alerts) in &update.0 {
-            if let Some(count) = self.counts.get_mut(labels) {
-                count.alerts = count.alerts.saturating_sub(*alerts);
-            }
-        }
-        self.counts.retain(|_, count| count.alerts > 0);
-    }
-
-    /// Series without new alerts for too long.
-    pub(super) fn idle(&self, now: UnixMillis) -> Vec<SeriesLabels> {
-        let idle_max_ms = u64::try_from(SERIES_IDLE_MAX.as_millis()).unwrap_or(u64::MAX);
-        let is_idle = |count: &SeriesCount| now.since_ms(count.last_at) > idle_max_ms;
-        self.counts.iter().filter(|(_, count)| is_idle(count)).map(|(labels, _)| labels.clone()).collect()
-    }
-
-    pub(super) fn remove(&mut self, labels: &SeriesLabels) {
-        self.counts.remove(labels);
-    }
-
-    pub(super) fn get(&self, labels: &SeriesLabels) -> SeriesCount {
-        self.counts.get(labels).copied().unwrap_or_default()
-    }
-
-    pub(super) fn snapshot(&self) -> Vec<(SeriesLabels, SeriesCount)> {
-        self.counts.iter().map(|(labels, count)| (labels.clone(), *count)).collect()
-    }
-
-    pub(super) fn overflow(&self) -> u64 {
-        self.overflow
-    }
-}
-
-/// Number of alerts that one write added to each series.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct SeriesUpdate(BTreeMap<SeriesLabels, u64>);
-
-impl SeriesUpdate {
-    pub(super) fn labels(&self) -> impl Iterator<Item = &SeriesLabels> {
-        self.0.keys()
+    /// Removes the series without new alerts for too long.
+    pub(crate) fn remove_idle(&mut self, now: UnixMillis) {
+        self.counts.retain(|_, count| Duration::from_millis(now.since_ms(count.last_at)) <= SERIES_IDLE_MAX);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use tiercel_alert::{Alert, FieldValue, Timestamp};
+    use tiercel_alert::FieldValue;
+    use tiercel_proto::view::ValueView;
 
     use super::*;
 
-    fn labels(rule: &str, pod: &str) -> AlertLabels {
-        let alert = Alert {
-            time: Timestamp(1),
-            rule: rule.into(),
+    fn count(table: &mut SeriesTable, at: UnixMillis, rule: &str, pod: &str) {
+        let alert = AlertView {
+            time: 1,
+            rule,
             priority: Priority::Notice,
-            source: "syscall".into(),
-            hostname: "web-1".into(),
-            output: "".into(),
-            fields: vec![
-                ("k8s.ns.name".into(), FieldValue::Missing),
-                ("k8s.pod.name".into(), FieldValue::Text(pod.into())),
-                ("proc.pid".into(), FieldValue::Unsigned(7)),
-            ],
-            tags: Arc::from(["a".into(), "b".into()]),
-            processes: Vec::new(),
+            source: "syscall",
+            hostname: "web-1",
+            output: "",
+            fields: vec![("k8s.ns.name", ValueView::Other(FieldValue::Missing)), ("k8s.pod.name", ValueView::Text(pod))],
+            tags: vec!["a", "b"],
         };
-        let alert = StoredAlert {
-            rule: alert.rule.clone(),
-            priority: alert.priority,
-            hostname: alert.hostname.clone(),
-            sender: tiercel_state::Sender::cluster(),
-            resource: "".into(),
-            fingerprint: 0,
-            spread_key: 0,
-            targets: Arc::from([]),
-            muted_by: None,
-            inhibitions: Arc::from([]),
-            body: v1::Alert::from(alert).encode_to_vec().into(),
-            processes: Vec::new().into(),
-        };
-        AlertLabels::of(&alert).unwrap()
-    }
-
-    fn counts(alerts: impl IntoIterator<Item = AlertLabels>, at: UnixMillis) -> Counts {
-        let mut counts = Counts::default();
-        alerts.into_iter().for_each(|labels| counts.add(labels, at));
-        counts
+        table.count(&[(ArchiveCursor { received_at: at, ..ArchiveCursor::default() }, alert)]);
     }
 
     #[test]
-    fn labels_match_those_of_falco_exporter() {
+    fn labels_match_those_of_falco_exporter_and_a_replayed_alert_counts_once() {
         let expected = SeriesLabels {
             rule: "Shell".to_owned(),
             priority: 5,
@@ -276,41 +177,30 @@ mod tests {
             k8s_pod_name: "web-0".to_owned(),
             tags: ",a,b,".to_owned(),
         };
-        assert_eq!(SeriesLabels::from(&labels("Shell", "web-0")), expected);
+        let mut table = SeriesTable::default();
+        [1, 2, 1, 2].into_iter().for_each(|at| count(&mut table, UnixMillis(at), "Shell", "web-0"));
+        assert_eq!(table.counts, [(expected, SeriesCount { alerts: 2, last_at: UnixMillis(2) })].into());
     }
 
     #[test]
     fn number_of_series_is_limited_and_no_alert_is_lost() {
         let mut table = SeriesTable::default();
-        let total = SERIES_WITH_OVERFLOW_MAX + 500;
-        table.count(&counts([labels("rule 0", "pod 0")], UnixMillis(1)));
-        let all = (0..total).map(|n| labels(&format!("rule {n}"), &format!("pod {n}")));
-        table.count(&counts(all.skip(1), UnixMillis(1)));
-        table.count(&counts([labels("rule 0", "pod 0")], UnixMillis(1)));
-        let rows = table.snapshot();
-        assert_eq!(rows.len(), SERIES_WITH_OVERFLOW_MAX + 1);
-        assert_eq!(rows.iter().map(|(_, count)| count.alerts).sum::<u64>(), total as u64 + 1);
-        assert_eq!(table.get(&SeriesLabels::from(&labels("rule 0", "pod 0"))).alerts, 2);
-        assert_eq!(table.overflow(), (total - SERIES_MAX) as u64);
+        let total = SERIES_WITH_OVERFLOW_MAX as u64 + 500;
+        for (at, n) in (1..).zip((0..total).chain([0])) {
+            count(&mut table, UnixMillis(at), &format!("rule {n}"), &format!("pod {n}"));
+        }
+        assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
+        assert_eq!(table.counts.values().map(|count| count.alerts).sum::<u64>(), total + 1);
+        assert_eq!(table.counts.iter().find(|(labels, _)| labels.k8s_pod_name == "pod 0").unwrap().1.alerts, 2);
+        assert_eq!(table.overflow, total - SERIES_MAX as u64);
     }
 
     #[test]
     fn inactive_series_expire() {
         let mut table = SeriesTable::default();
-        let old = labels("old", "");
-        table.count(&counts([old.clone()], UnixMillis(0)));
-        table.count(&counts([labels("new", "")], UnixMillis(0).plus(SERIES_IDLE_MAX)));
-        assert_eq!(table.idle(UnixMillis(0).plus(SERIES_IDLE_MAX).plus_ms(1)), [SeriesLabels::from(&old)]);
-    }
-
-    #[test]
-    fn failed_write_is_reverted() {
-        let mut table = SeriesTable::default();
-        table.count(&counts([labels("old", "")], UnixMillis(1)));
-        let before = table.clone();
-        let update = table.count(&counts(["old", "old", "new"].map(|rule| labels(rule, "")), UnixMillis(1)));
-        assert_ne!(table, before);
-        table.undo(&update);
-        assert_eq!(table, before);
+        count(&mut table, UnixMillis(1), "old", "");
+        count(&mut table, UnixMillis(1).plus(SERIES_IDLE_MAX), "new", "");
+        table.remove_idle(UnixMillis(2).plus(SERIES_IDLE_MAX));
+        assert_eq!(table.counts.keys().map(|labels| &*labels.rule).collect::<Vec<_>>(), ["new"]);
     }
 }

@@ -2,31 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use tiercel_alert::Priority;
 use tiercel_state::Sender;
 
-use super::block::Row;
+use super::block::Entry;
 
 /// Size of the alerts of each sender, in the order in which they are evicted: below critical, and critical.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Usage(BTreeMap<Sender, [u64; 2]>);
 
 impl Usage {
-    pub(super) fn add(&mut self, row: &Row<'_>) {
-        self.0.entry(row.sender()).or_default()[class(row)] += row.size();
+    pub(super) fn add(&mut self, entry: &Entry) {
+        self.0.entry(entry.sender.clone()).or_default()[class(entry)] += entry.size;
     }
 
     /// Subtracts an alert. Returns false if nothing was left of its sender.
-    pub(super) fn take(&mut self, row: &Row<'_>) -> bool {
-        let Some(bytes) = self.0.get_mut(&row.sender()) else { return false };
-        let left = &mut bytes[class(row)];
+    pub(super) fn take(&mut self, entry: &Entry) -> bool {
+        let Some(bytes) = self.0.get_mut(&entry.sender) else { return false };
+        let left = &mut bytes[class(entry)];
         let is_taken = *left > 0;
-        *left = left.saturating_sub(row.size());
+        *left = left.saturating_sub(entry.size);
         is_taken
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    fn merge(&mut self, other: &Self) {
         for (sender, more) in &other.0 {
             let bytes = self.0.entry(sender.clone()).or_default();
             bytes.iter_mut().zip(more).for_each(|(bytes, more)| *bytes += more);
@@ -42,8 +41,8 @@ impl Usage {
     }
 }
 
-fn class(row: &Row<'_>) -> usize {
-    usize::from(row.priority() <= Priority::Critical)
+fn class(entry: &Entry) -> usize {
+    usize::from(entry.priority <= Priority::Critical)
 }
 
 /// Returns what each part of the history, oldest first, has to lose so that `bytes_max` are left: the oldest alerts of

@@ -22,6 +22,7 @@ pub mod testing;
 mod tests;
 mod transport;
 
+pub use service::ReadHistory;
 pub use clock::wall_clock;
 pub use cluster::config::{ClusterConfig, ClusterConfigError, SnapshotTriggers};
 pub use cluster::status::{ClusterStatus, Leadership, MemberStatus, Role};

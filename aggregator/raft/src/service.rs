@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,22 +22,35 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{OperateRequest, Operation};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{Raft, Snapshot, TypeConfig};
+use crate::protocol::types::{NodeId, Raft, Snapshot, TypeConfig};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
 /// Interval of HTTP/2 pings, which detect peers that disappeared without closing the connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Responds to [`Cluster::read_history`]. It may block.
+pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
+
 impl Cluster {
+    /// Sends a request to the history of another member. Fails at once if the member has not responded to the last probe.
+    pub async fn read_history(&self, node: NodeId, request: Bytes) -> Result<Bytes, String> {
+        let member = self.status().members.into_iter().find(|it| it.node == node).ok_or("it is no member")?.member;
+        self.peer_statuses().remove(&node).ok_or("it was not probed yet")?.response.map_err(|it| it.to_string())?;
+        self.inner.peers.read_history(node, &member, request).await.map_err(|error| error.to_string())?
+    }
+
     /// Serves peers on this listener until the node stops. Returns at once, because the server runs in its own task.
     pub fn serve_peers(
         &self,
         listener: TcpListener,
         credentials: &Credentials,
         forwarding: Arc<dyn ProposalForwarding>,
+        history: ReadHistory,
     ) {
         let incoming = ServerTls::new(credentials, &[Role::Aggregator]).incoming(listener);
-        let service = Service::server(self.clone(), forwarding);
+        let service = RaftServer::new(Service { cluster: self.clone(), forwarding, history })
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let stop = self.inner.stop.clone();
         let server = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
@@ -51,18 +65,13 @@ impl Cluster {
 }
 
 /// Handles the requests of peers. The listener accepts only certificates with the role aggregator.
-pub(crate) struct Service {
+struct Service {
     cluster: Cluster,
     forwarding: Arc<dyn ProposalForwarding>,
+    history: ReadHistory,
 }
 
 impl Service {
-    pub(crate) fn server(cluster: Cluster, forwarding: Arc<dyn ProposalForwarding>) -> RaftServer<Self> {
-        RaftServer::new(Self { cluster, forwarding })
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
-
     fn raft(&self) -> &Raft {
         &self.cluster.inner.raft
     }
@@ -166,6 +175,12 @@ impl v1::raft_server::Raft for Service {
     async fn report_heartbeats(&self, request: Request<v1::RaftRequest>) -> Result<Response<v1::RaftResponse>, Status> {
         let heartbeats = self.open_stored(&request.into_inner().body)?;
         answer(&self.forwarding.record_heartbeats(heartbeats))
+    }
+
+    async fn read_history(&self, request: Request<v1::RaftRequest>) -> Result<Response<v1::RaftResponse>, Status> {
+        let (request, history): (Bytes, _) = (self.open(&request.into_inner().body)?, self.history.clone());
+        let response = tokio::task::spawn_blocking(move || history(&request)).await;
+        answer(&response.map_err(|_| Status::unavailable("node is stopping"))?)
     }
 }
 

@@ -8,7 +8,7 @@ use actix_web::dev::{Server, ServerHandle};
 use anyhow::Context as _;
 use tiercel_aggregator_config::{Config, CurrentConfig, sync};
 use tiercel_api::{AgentCa, Api, Authenticator, FirstUser, StreamPermits, Token, add_first_user};
-use tiercel_history::{Backend, ClickHouse, History};
+use tiercel_history::{Backend, ClickHouse, History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
 use tiercel_tls::{Credentials, Role, ServerTls};
 use tokio::runtime::{Handle, Runtime};
@@ -26,7 +26,7 @@ use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::Metrics;
-use crate::{backups, dispatch, health, watchdog};
+use crate::{backups, dispatch, health, history, watchdog};
 
 /// The parts that all others use.
 struct Core {
@@ -110,7 +110,9 @@ impl Core {
     }
 
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
-        self.cluster.serve_peers(listener.into_tokio()?, credentials, Arc::new(self.submitter.clone()));
+        let history = self.history.clone();
+        let respond = Arc::new(move |request: &[u8]| history.respond(request));
+        self.cluster.serve_peers(listener.into_tokio()?, credentials, Arc::new(self.submitter.clone()), respond);
         Ok(())
     }
 
@@ -126,10 +128,11 @@ impl Core {
     fn start_background_tasks(&self, config: &Config, file: &Path) -> anyhow::Result<()> {
         let Self { cluster, submitter, stop, .. } = self;
         if let Some(schedule) = config.backups.clone() {
-            backups::start(cluster.clone(), schedule, stop.clone());
+            backups::start(cluster.clone(), self.history.clone(), schedule, stop.clone());
         }
         agents::start(cluster.clone(), submitter.clone(), stop.clone());
         health::start(cluster.clone(), self.history.clone(), self.parser(), stop.clone());
+        history::start(cluster.clone(), self.replica(), config.cluster.checksum_interval, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         ingest::report_no_quorum(submitter.clone(), stop.clone());
         sync::start(cluster, &self.config, config, file, stop)
@@ -143,7 +146,11 @@ impl Core {
     }
 
     fn start_archives(&self) -> Archives {
-        archives::start(self.cluster.clone(), self.history.clone(), self.config.clone())
+        archives::start(self.cluster.clone(), self.replica(), self.config.clone())
+    }
+
+    fn replica(&self) -> Replica<history::Peers> {
+        self.history.replica(history::Peers(self.cluster.clone()))
     }
 
     fn http_input(&self, spool: &MemorySpool, credentials: &Credentials, token: Option<Token>) -> HttpInput {

@@ -7,15 +7,12 @@ use tiercel_aggregator_config::Config;
 use tiercel_history::History;
 use tiercel_raft::{JoinToken, LogOwner, NodeId};
 use tiercel_tls::Credentials;
-use tracing::warn;
 
 /// Node ID of a single node without `node.id`.
 pub const FIRST_NODE: NodeId = 1;
 
 /// Opens the history in `data_dir` and creates the directory if necessary.
 pub fn open_history(config: &Config) -> anyhow::Result<History> {
-    std::fs::create_dir_all(&config.data_dir)
-        .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     History::open(&config.data_dir, config.retention).context("failed to open history")
 }
 
@@ -24,24 +21,9 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
     tiercel_raft::owner_of(&config.data_dir).context("failed to open data_dir")
 }
 
-/// Keeps the history of a previous cluster when `data_dir` contains no log, and prepares it for the new log.
-pub(super) fn keep_history(config: &Config, owner: Option<LogOwner>) -> anyhow::Result<()> {
-    if owner.is_none() {
-        return continue_history(config);
-    }
-    let path = config.data_dir.join(tiercel_history::FILE_NAME);
-    if std::fs::metadata(&path).map_or(true, |metadata| metadata.len() == 0) {
-        warn!(path = %path.display(), "alert history is missing: earlier alerts cannot be searched on this node");
-    }
-    Ok(())
-}
-
 /// Keeps the history of a previous cluster and prepares it for a new log.
 pub fn continue_history(config: &Config) -> anyhow::Result<()> {
-    let history = open_history(config)?;
-    history.start_new_log().context("failed to continue history of previous cluster")?;
-    history.close();
-    Ok(())
+    History::prepare_for_new_log(&config.data_dir, config.retention).context("failed to open history")
 }
 
 /// Identity of this node in its cluster.
@@ -56,7 +38,9 @@ pub(super) struct NodeIdentity {
 /// cluster.
 pub(super) async fn identify(config: &Config, credentials: &Credentials) -> anyhow::Result<NodeIdentity> {
     let owner = find_owner(config)?;
-    keep_history(config, owner)?;
+    if owner.is_none() {
+        continue_history(config)?;
+    }
     if let Some(LogOwner { node: Some(node), has_joined, .. }) = owner {
         // `recover` and `restore` write a new log, also on a node that is no founder.
         let founders = &config.cluster.members;

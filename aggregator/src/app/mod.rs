@@ -18,7 +18,7 @@ use tracing::{error, info, warn};
 pub use self::credentials::load_credentials;
 use self::credentials::{Secrets, address_for_members};
 pub use self::data_dir::{FIRST_NODE, continue_history, find_owner, open_history};
-use self::data_dir::{identify, join, keep_history, read_join_token};
+use self::data_dir::{identify, join, read_join_token};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
 
@@ -85,7 +85,9 @@ fn raise_open_files_limit() {
 /// Joins this node to a cluster and returns its node ID.
 pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<NodeId> {
     anyhow::ensure!(config.node_id.is_none(), "a node that joins receives its ID from the cluster; remove `node.id`");
-    keep_history(config, find_owner(config)?)?;
+    if find_owner(config)?.is_none() {
+        continue_history(config)?;
+    }
     let credentials = load_credentials(&config.tls)?;
     runtime("join", 1)?.block_on(join(config, &credentials, token_file))
 }

@@ -1,8 +1,8 @@
 //! The backup directory. Other files in it are ignored.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use tiercel_aggregator_config::BackupRetention;
 use tiercel_disk::DiskError;
-use tiercel_state::UnixMillis;
+use tiercel_history::History;
+use tiercel_state::{AlertSink as _, UnixMillis};
 
 /// Name of a backup file, with the time of the backup in UTC.
 const NAME: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
@@ -37,6 +38,16 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
         drop(fs::remove_file(&partial));
     }
     written.map(|()| path)
+}
+
+/// Adds the new alerts to the copy of the history, and returns the number of alerts in it.
+pub(super) fn write_history(folder: &Path, history: &History) -> anyhow::Result<u64> {
+    let copy = folder.join(tiercel_history::DIRECTORY);
+    let created = fs::create_dir_all(folder).and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&copy));
+    created.with_context(|| format!("failed to create {}", copy.display()))?;
+    // Also the alerts that the state of the backup has just accepted.
+    history.flush();
+    Ok(history.back_up(folder)?)
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -1,11 +1,13 @@
 //! The periodic task: checks whether a backup is due and whether this member must write it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use humantime::format_duration;
 use tiercel_aggregator_config::Schedule;
 use tiercel_health::State;
+use tiercel_history::History;
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
 use tiercel_state::UnixMillis;
 use tokio_util::sync::CancellationToken;
@@ -29,14 +31,14 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 const COMPONENT: &str = "backups";
 
 /// Writes scheduled backups until `stop` is cancelled. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, schedule: Schedule, stop: CancellationToken) {
+pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: CancellationToken) {
     tokio::spawn(async move {
         let record = BackupRecord {
             every_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
             succeeded_at: folder::newest(&schedule.directory),
             failure: None,
         };
-        let mut scheduler = BackupScheduler { cluster, schedule, record };
+        let mut scheduler = BackupScheduler { cluster, history, schedule, record };
         loop {
             scheduler.report(wall_clock());
             tokio::select! {
@@ -52,6 +54,7 @@ pub fn start(cluster: Cluster, schedule: Schedule, stop: CancellationToken) {
 
 struct BackupScheduler {
     cluster: Cluster,
+    history: Arc<History>,
     schedule: Schedule,
     record: BackupRecord,
 }
@@ -114,8 +117,13 @@ impl BackupScheduler {
     async fn try_to_write(&self, at: UnixMillis) -> anyhow::Result<()> {
         self.cluster.catch_up().await?;
         let backup = self.cluster.backup().await?;
-        let Schedule { directory, keep, .. } = self.schedule.clone();
+        let Schedule { directory, keep, include_history, .. } = self.schedule.clone();
+        let history = self.history.clone();
         let work = move || {
+            // First the history: a backup file without it would count as a success after a restart.
+            if include_history {
+                info!(alerts = folder::write_history(&directory, &history)?, "history backed up");
+            }
             let path = folder::write(&directory, at, &backup)?;
             info!(path = %path.display(), bytes = backup.len(), "backup written and verified");
             match folder::tidy(&directory, keep, at) {

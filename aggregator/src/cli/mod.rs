@@ -146,13 +146,17 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
 }
 
 fn restore(RestoreArguments { config, backup, pending }: &RestoreArguments) -> anyhow::Result<()> {
-    let summary = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
+    let (summary, alerts) = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
     println!("{}", recovery::describe(&summary));
     let hint = match pending {
         PendingPolicy::Hold => "; decide with `tiercelctl notifications held send` or `discard`",
         PendingPolicy::Send | PendingPolicy::Discard => "",
     };
     println!("notifications pending in the backup: {} ({}{hint})", summary.pending, pending.name());
+    match alerts {
+        Some(alerts) => println!("alerts in the history: {alerts}"),
+        None => println!("no alerts were restored: there is no directory `history` beside the backup"),
+    }
     Ok(())
 }
 

@@ -6,17 +6,22 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tiercel_aggregator::app::{FIRST_NODE, continue_history, find_owner, load_credentials, open_history, runtime};
 use tiercel_aggregator_config::Config;
+use tiercel_history::History;
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind, PendingPolicy};
 
-/// Creates a new cluster from a backup in the configured data directory.
-pub(super) fn restore(config: &Config, backup: &Path, pending: PendingPolicy) -> anyhow::Result<RestoreSummary> {
+/// Creates a new cluster from a backup in the configured data directory. Also returns the number of alerts in its history, if
+/// the directory of the backup has one.
+pub(super) fn restore(config: &Config, backup: &Path, pending: PendingPolicy) -> anyhow::Result<(RestoreSummary, Option<u64>)> {
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
     let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
+    let backups = backup.parent().filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
+    let alerts = backups.map(|backups| History::restore(backups, &config.data_dir, config.retention)).transpose();
+    let alerts = alerts.context("restored the state, but not the history; empty data_dir before you try again")?;
     continue_history(config)?;
-    Ok(summary)
+    Ok((summary, alerts))
 }
 
 /// Creates a new cluster from the data of this node.

@@ -4,14 +4,13 @@
 //! fails in between, the next one sends this batch again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_SHOWN, State};
-use tiercel_history::{ArchivePage, History};
+use tiercel_history::{ArchivePage, Members, Replica};
 use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_give_up};
 use tiercel_raft::Cluster;
 use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
@@ -22,7 +21,7 @@ use tracing::{error, info, warn};
 
 use super::circuit_breaker::CircuitBreaker;
 
-/// Interval of checks for new alerts. The history is written in the same interval.
+/// Interval of checks for new alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Shortest pause after a failed attempt.
@@ -36,7 +35,7 @@ pub struct Archives {
 }
 
 /// Starts the archives, also those that are added to the configuration later. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, history: Arc<History>, config: CurrentConfig) -> Archives {
+pub fn start(cluster: Cluster, history: Replica<impl Members + Clone + 'static>, config: CurrentConfig) -> Archives {
     let archives = Archives { tasks: TaskTracker::new(), stop: CancellationToken::new() };
     let tasks = archives.tasks.clone();
     let stop = archives.stop.clone();
@@ -85,21 +84,21 @@ impl Archives {
     }
 }
 
-struct ArchiveWorker {
+struct ArchiveWorker<M> {
     name: Text,
     component: String,
     /// When this node first had the archive in its configuration.
     added_at: UnixMillis,
     config: CurrentConfig,
     cluster: Cluster,
-    history: Arc<History>,
+    history: Replica<M>,
     circuit_breaker: CircuitBreaker,
     batch_alerts_max: usize,
     /// The term in which this node leads and has applied the cursors of previous leaders.
     current_term: Option<u64>,
 }
 
-impl ArchiveWorker {
+impl<M: Members> ArchiveWorker<M> {
     async fn run(mut self, stop: CancellationToken) {
         let mut pause = Duration::ZERO;
         while stop.run_until_cancelled(sleep(pause)).await.is_some() {
@@ -157,7 +156,7 @@ impl ArchiveWorker {
         }
         let read = alerts.len() as u64;
         if after.is_some_and(|after| through.number > after.number + read) {
-            let reason = "it has missed alerts that the history of the leader lacks";
+            let reason = "it has missed alerts that no member has in its history";
             self.cluster.components().warn(&self.component, reason, LOSS_SHOWN);
         }
         let rejected = given_up.len() as u64;
@@ -181,9 +180,7 @@ impl ArchiveWorker {
     }
 
     async fn read(&self, after: Option<ArchiveCursor>, alerts_max: usize) -> anyhow::Result<ArchivePage> {
-        let history = self.history.clone();
-        let page = tokio::task::spawn_blocking(move || history.read_after(after, alerts_max)).await;
-        page.context("the node is stopping")?.context("failed to read the history")
+        self.history.read_after(after.unwrap_or_default(), alerts_max).await.context("failed to read the history")
     }
 
     async fn commit(&self, batch: ArchivedBatch) -> anyhow::Result<Duration> {

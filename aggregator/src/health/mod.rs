@@ -4,7 +4,7 @@ mod alerts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
@@ -32,7 +32,7 @@ const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has 
 /// Runs until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {
     let mut monitor =
-        Monitor { cluster, history, parser, writer_rounds: None, fatal_rounds: 0, outages: Outages::default() };
+        Monitor { cluster, history, parser, progress_at: None, fatal_rounds: 0, outages: Outages::default() };
     tokio::spawn(async move {
         loop {
             monitor.round().await;
@@ -47,7 +47,7 @@ struct Monitor {
     cluster: Cluster,
     history: Arc<History>,
     parser: Parser,
-    writer_rounds: Option<u64>,
+    progress_at: Option<Instant>,
     fatal_rounds: u32,
     outages: Outages,
 }
@@ -82,7 +82,7 @@ impl Monitor {
     fn update_history(&mut self) {
         let stats = self.history.stats();
         let components = self.cluster.components();
-        if self.writer_rounds.replace(stats.writer_rounds) != Some(stats.writer_rounds) {
+        if std::mem::replace(&mut self.progress_at, stats.progress_at) != stats.progress_at {
             components.progress(HISTORY, HISTORY_TIMEOUT);
         }
         match stats.write_error {

@@ -327,6 +327,7 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usiz
     for (family, value) in [
         (names::HISTORY_ALERTS, stats.totals.records),
         (names::HISTORY_BYTES, stats.totals.bytes),
+        (names::HISTORY_MISSING, stats.totals.missing),
         (names::HISTORY_QUEUED, stats.queued_records as u64),
         (names::HISTORY_DROPPED, stats.dropped_records),
         (names::HISTORY_ERRORS, stats.write_errors),
@@ -338,8 +339,8 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usiz
     let mut removed = exposition.family(names::HISTORY_REMOVED);
     removed.sample(&[("reason", "expired")], stats.expired_records);
     removed.sample(&[("reason", "evicted")], stats.evicted_records);
-    if let Some(newest_at) = stats.totals.newest_at {
-        exposition.family(names::HISTORY_NEWEST).sample(&[], seconds(newest_at.0));
+    if let Some(head) = stats.totals.head {
+        exposition.family(names::HISTORY_NEWEST).sample(&[], seconds(head.received_at.0));
     }
 }
 

@@ -259,11 +259,13 @@ pub(super) const DISK_FREE: Family = gauge("tiercel_aggregator_disk_free_bytes",
 pub(super) const DISK_TOTAL: Family = gauge("tiercel_aggregator_disk_size_bytes", "Size of the disk of data_dir.");
 pub(super) const HISTORY_ALERTS: Family = gauge("tiercel_aggregator_history_alerts", "Alerts in the history.");
 pub(super) const HISTORY_BYTES: Family = gauge("tiercel_aggregator_history_bytes", "Size of the files of the history.");
+pub(super) const HISTORY_MISSING: Family =
+    gauge("tiercel_aggregator_history_missing_alerts", "Alerts that the history lacks, and copies if a member has them.");
 pub(super) const HISTORY_QUEUED: Family =
     gauge("tiercel_aggregator_history_queued_alerts", "Alerts waiting for the history writer.");
 pub(super) const HISTORY_DROPPED: Family = counter(
     "tiercel_aggregator_history_dropped_alerts_total",
-    "Alerts missing in the history: its writer could not keep up, or this node was off and got a snapshot without them.",
+    "Alerts that did not reach the history through the log: its disk failed, or this node got a snapshot without them.",
 );
 pub(super) const HISTORY_REMOVED: Family = counter(
     "tiercel_aggregator_history_removed_alerts_total",

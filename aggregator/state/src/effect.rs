@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{StoredAlert, UnixMillis};
+use super::{ArchiveCursor, StoredAlert, UnixMillis};
 
 /// An action for this node. The state does not depend on whether it is carried out.
 #[derive(Debug, Clone, PartialEq)]
@@ -110,6 +110,14 @@ pub trait AlertSink: Send + Sync + 'static {
     /// Records the alerts of one log entry. Called in log order by the thread that applies entries, so it must not
     /// block for long.
     fn record(&self, log_index: u64, records: Vec<Record>);
+
+    /// Tells where the next records follow, after a snapshot was loaded. There are no records of the alerts up to there.
+    fn skip_to(&self, _latest: ArchiveCursor) {}
+
+    /// Whether the next entry has to wait.
+    fn is_full(&self) -> bool {
+        false
+    }
 
     /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot are not applied
     /// again.

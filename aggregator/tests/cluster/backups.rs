@@ -13,9 +13,9 @@ use crate::bench::{Bench, files, run, wait_until};
 fn schedule(bench: &Bench, to: &Path) -> CancellationToken {
     let stop = CancellationToken::new();
     for id in bench.ids() {
-        let schedule =
-            Schedule { interval: Duration::from_hours(1), directory: to.to_owned(), keep: BackupRetention::Newest(2) };
-        backups::start(bench.node(id).cluster.clone(), schedule, stop.clone());
+        let (interval, keep) = (Duration::from_hours(1), BackupRetention::Newest(2));
+        let schedule = Schedule { interval, directory: to.to_owned(), keep, include_history: false };
+        backups::start(bench.node(id).cluster.clone(), bench.node(id).history.clone().unwrap(), schedule, stop.clone());
     }
     stop
 }
@@ -24,6 +24,7 @@ fn schedule(bench: &Bench, to: &Path) -> CancellationToken {
 fn one_node_writes_the_backup_that_is_due_and_all_know_of_it() {
     run(async {
         let mut bench = Bench::new(3);
+        bench.has_history = true;
         bench.start_all().await;
         let folder = tempfile::tempdir().unwrap();
         let _stop = schedule(&bench, folder.path()).drop_guard();
@@ -44,6 +45,7 @@ fn one_node_writes_the_backup_that_is_due_and_all_know_of_it() {
 fn backup_that_cannot_be_written_causes_a_warning() {
     run(async {
         let mut bench = Bench::new(1);
+        bench.has_history = true;
         bench.start_all().await;
         let no_folder = tempfile::NamedTempFile::new().unwrap();
         let _stop = schedule(&bench, no_folder.path()).drop_guard();

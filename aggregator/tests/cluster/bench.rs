@@ -206,6 +206,10 @@ impl Bench {
                 slow_listener(&member.raft, self.round_trip),
                 &credentials,
                 Arc::new(submitter.clone()),
+                {
+                    let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
+                    Arc::new(move |request| history.upgrade().ok_or("it has no history")?.respond(request))
+                },
             );
             let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
             let files = KeyPairFiles { certificate: certificate.clone(), key };
@@ -215,7 +219,9 @@ impl Bench {
         }
         if let Some(history) = &history {
             let _entered = runtime.enter();
-            archives::start(cluster.clone(), history.clone(), current.clone());
+            let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            tiercel_aggregator::history::start(cluster.clone(), replica.clone(), Duration::from_secs(1), stop.clone());
+            archives::start(cluster.clone(), replica, current.clone());
         }
         let dispatch = dispatch::start(cluster.clone(), current);
         self.nodes

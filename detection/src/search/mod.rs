@@ -99,12 +99,16 @@ pub enum Parts {
     Any(Vec<SearchCondition>),
 }
 
+/// What surrounds the values of fields in the message of an alert.
+pub const WORD_SEPARATORS: [char; 4] = [' ', '=', ',', ')'];
+
 /// A value that a condition tests.
 #[derive(Debug, Clone)]
 pub struct SearchField {
     reference: FieldRef,
     name: String,
     text: Option<Regex>,
+    longest_word: Option<Regex>,
 }
 
 impl SearchField {
@@ -132,6 +136,11 @@ impl SearchField {
     /// if the alert contains the text.
     pub fn text(&self) -> Option<&Regex> {
         self.text.as_ref()
+    }
+
+    /// If that text has one of [`WORD_SEPARATORS`]: a pattern for its longest part without any.
+    pub fn longest_word(&self) -> Option<&Regex> {
+        self.longest_word.as_ref()
     }
 
     /// Whether a matcher tests it. Labels are only those of [`label::COMMON`] and output fields, and can match if missing.
@@ -299,9 +308,13 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         ) => name.to_string(),
         _ => reference.to_string(),
     };
-    let text = (reference.id == FieldId::AlertContains).then(|| Regex::new(&format!("(?i){}", regex::escape(&name))));
-    let text = text.transpose().map_err(|error| ParseError { offset: 0, message: error.to_string() })?;
-    Ok(SearchField { reference, name, text })
+    let pattern = |text: Option<&str>| {
+        let text = text.filter(|_| reference.id == FieldId::AlertContains);
+        let pattern = text.map(|text| Regex::new(&format!("(?i){}", regex::escape(text))));
+        pattern.transpose().map_err(|error| ParseError { offset: 0, message: error.to_string() })
+    };
+    let word = name.split(WORD_SEPARATORS).max_by_key(|word| word.len()).filter(|word| *word != name);
+    Ok(SearchField { text: pattern(Some(&name))?, longest_word: pattern(word)?, reference, name })
 }
 
 struct Values<'f, 'v> {

@@ -93,8 +93,7 @@ impl Alert {
 
     /// Returns the output without time and priority.
     pub fn message(&self) -> &str {
-        let start = format!(": {} ", self.priority.name());
-        self.output.split_once(&start).map_or(&*self.output, |(_, message)| message)
+        self.priority.message_of(&self.output)
     }
 
     /// Returns the MITRE ATT&CK tactics, which tags such as `mitre_execution` name.

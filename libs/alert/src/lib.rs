@@ -116,6 +116,12 @@ impl Priority {
         Self::ALL.into_iter().find(|priority| priority.name().eq_ignore_ascii_case(name))
     }
 
+    /// Returns an output of this priority without the time and the priority at its beginning.
+    pub fn message_of(self, output: &str) -> &str {
+        let mut rests = output.match_indices(':').map(|(at, _)| &output[at..]);
+        rests.find_map(|rest| rest.strip_prefix(": ")?.strip_prefix(self.name())?.strip_prefix(' ')).unwrap_or(output)
+    }
+
     /// Returns the syslog severity.
     pub fn number(self) -> u8 {
         self as u8

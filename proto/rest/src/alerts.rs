@@ -18,6 +18,8 @@ pub struct Alerts {
     pub head: Option<String>,
     /// Probable mistakes in the parameters `match`.
     pub warnings: Vec<String>,
+    /// Set if the page may be partial: how many alerts of which period the node lacks.
+    pub missing: Option<String>,
 }
 
 /// An alert: the fields of Falco's JSON output, and ours.

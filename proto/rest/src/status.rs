@@ -141,7 +141,9 @@ pub struct History {
     pub newest_at: Option<String>,
     /// Alerts that are not written yet.
     pub queued: u64,
-    /// Alerts that were not stored.
+    /// Alerts that this node lacks now.
+    pub missing: u64,
+    /// Alerts that did not reach it through the log since the node started.
     pub dropped: u64,
     /// Alerts removed because the history was full.
     pub evicted: u64,

@@ -3,7 +3,7 @@
 use actix_web::web;
 use serde_json::{Map, Value, json};
 use tiercel_alert::ProcessSummary;
-use tiercel_history::HistoryAlert;
+use tiercel_history::{HistoryAlert, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{AlertOutcome, Sender, rfc3339};
@@ -37,10 +37,13 @@ pub(crate) async fn find(
     let filter = principal.filter()?;
     let find = move || {
         let mut found = Vec::new();
-        api.find_alerts(&[id], &filter, &mut found).map(|()| found.pop())
+        api.find_alerts(&[id], &filter, &mut found)?;
+        Ok::<_, ApiError>(found.pop().ok_or_else(|| api.backend.missing(&Query::default())))
     };
-    let found = web::block(find).await.map_err(|_| STOPPING)??;
-    found.ok_or_else(|| ApiError::NotFound { message: format!("no alert {id} in the history of this node"), hint })
+    web::block(find).await.map_err(|_| STOPPING)??.map_err(|missing| match missing {
+        Some(missing) => ApiError::NotFound { message: format!("no alert {id}, but {missing}"), hint: "ask another member" },
+        None => ApiError::NotFound { message: format!("no alert {id} in the history of this node"), hint },
+    })
 }
 
 /// Returns the alert with its ID and these columns, or with all columns.

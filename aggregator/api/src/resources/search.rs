@@ -75,6 +75,6 @@ pub(crate) async fn run_in<T: Send + 'static>(
 /// Returns the end of the searched period.
 pub(crate) fn end(api: &Api, query: &Query, now: UnixMillis) -> UnixMillis {
     // The clock of the leader can be ahead.
-    let newest = api.history.stats().totals.newest_at.map_or(now, |newest| newest.plus_ms(1));
+    let newest = api.history.head().map_or(now, |head| head.received_at.plus_ms(1));
     query.until.unwrap_or_else(|| newest.max(now))
 }

@@ -50,6 +50,6 @@ fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> St
     let next_cursor = cursor(&page.next_cursor);
     let head = cursor(&page.head);
     let alerts = alerts.join(",");
-    let warnings = json!(warnings);
-    format!("{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings}}}")
+    let (warnings, missing) = (json!(warnings), json!(page.missing));
+    format!("{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings},\"missing\":{missing}}}")
 }

@@ -54,6 +54,7 @@ fn count(config: &Arc<SharedConfig>, history: &dyn Backend, mut query: Query) ->
         result.complete = page.next_cursor.is_none();
         query.cursor = page.next_cursor;
     }
+    result.complete &= history.missing(&Query { cursor: None, ..query }).is_none();
     let describe = |((path, route), alerts): ((Vec<String>, &tiercel_state::Route), u64)| rest::Route {
         path,
         receiver: route.receiver.to_string(),

@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tiercel_history::{HistoryAlert, Query};
+use tiercel_history::{HistoryError, HistoryAlert, Query};
 use tiercel_raft::wall_clock;
 
 use crate::auth::{self, Principal};
@@ -55,7 +55,7 @@ impl Describe for Result<HttpResponse, ApiError> {
     }
 }
 
-/// Exports all matching alerts, newest first.
+/// Exports all matching alerts, newest first. The header `Tiercel-Missing` says if the node lacks some.
 pub(crate) async fn export(
     api: web::Data<Api>,
     principal: auth::Sender,
@@ -76,14 +76,21 @@ pub(crate) async fn export(
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
         has_heading: false,
     };
-    let export = Export { api, principal: principal.into_inner(), query: Some(query), writer, _permit: permit };
-    let (content_type, name) = match format {
-        Format::Ndjson => ("application/x-ndjson", "attachment; filename=\"alerts.ndjson\""),
-        Format::Csv => ("text/csv; charset=utf-8", "attachment; filename=\"alerts.csv\""),
+    let missing = search::run(&api, query.clone(), |history, query| Ok(history.missing(query))).await?;
+    let query = Some(Query { cancelled: Arc::default(), ..query });
+    let is_partial = missing.is_some();
+    let export = Export { api, principal: principal.into_inner(), query, is_partial, writer, _permit: permit };
+    let (content_type, extension) = match format {
+        Format::Ndjson => ("application/x-ndjson", "ndjson"),
+        Format::Csv => ("text/csv; charset=utf-8", "csv"),
     };
+    let name = format!("attachment; filename=\"alerts{}.{extension}\"", if is_partial { "-partial" } else { "" });
     let mut response = HttpResponse::Ok();
     response.content_type(content_type).insert_header((CONTENT_DISPOSITION, name));
     response.insert_header((VARY, "Accept-Encoding"));
+    if let Some(missing) = missing {
+        response.insert_header(("Tiercel-Missing", missing));
+    }
     if is_compressed {
         response.insert_header((CONTENT_ENCODING, "gzip"));
     }
@@ -97,6 +104,8 @@ struct Export {
     principal: Principal,
     /// Selects the next page; `None` at the end.
     query: Option<Query>,
+    /// Whether the response says that alerts are missing.
+    is_partial: bool,
     writer: Writer,
     _permit: StreamPermit,
 }
@@ -110,9 +119,12 @@ impl Export {
                 message: "the session or token has ended, or its permissions changed",
             });
         }
-        let mut writer = self.writer;
+        let (mut writer, is_partial) = (self.writer, self.is_partial);
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
+            if let Some(reason) = page.missing.filter(|_| !is_partial) {
+                return Err(HistoryError::Unavailable { reason });
+            }
             let bytes = writer.write(&page.alerts, page.next_cursor.is_none());
             Ok((bytes, page.next_cursor, writer))
         });

@@ -44,7 +44,7 @@ pub(crate) async fn tree(
         ..Query::default()
     };
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
-    Ok(web::Json(build(&alert, &page.alerts, page.next_cursor.is_none())))
+    Ok(web::Json(build(&alert, &page.alerts, page.next_cursor.is_none() && page.missing.is_none())))
 }
 
 /// Builds the tree from an alert and the related ones, the newest first.

@@ -69,7 +69,8 @@ pub(crate) async fn status(api: web::Data<Api>, principal: Sender) -> Result<web
         history: History {
             alerts: history.totals.records,
             bytes: history.totals.bytes,
-            newest_at: history.totals.newest_at.map(rfc3339),
+            newest_at: history.totals.head.map(|head| rfc3339(head.received_at)),
+            missing: history.totals.missing,
             queued: history.queued_records as u64,
             dropped: history.dropped_records,
             evicted: history.evicted_records,

@@ -9,7 +9,7 @@ use tiercel_rest as rest;
 use tiercel_state::{AlertCounts, UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
-use crate::columns::{Column, FINGERPRINT, Part, column_of};
+use crate::block::columns::{Column, FINGERPRINT, Part, column_of};
 use crate::{HistoryError, Query};
 
 /// Limit for the different values of all fields in one count: about 30 MB.
@@ -117,7 +117,7 @@ pub(super) fn histogram(
     let mut alerts: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
     let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
     let start = if with_baseline { first_hour * HOUR_MS } else { from };
-    let query = Query { since: Some(UnixMillis(start.min(from))), until: Some(until), ..query.clone() };
+    let query = Query { since: query.since.map(|_| UnixMillis(start.min(from))), until: Some(until), ..query.clone() };
     let resolution = Some(Resolution { from, step_ms });
     let reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));

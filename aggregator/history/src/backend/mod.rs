@@ -10,7 +10,7 @@ use tiercel_rest as rest;
 use tiercel_state::{AlertCounts, UnixMillis};
 use tokio::sync::Semaphore;
 
-use super::columns::Part;
+use super::block::columns::Part;
 use super::{FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
 /// Gets a part of the history and its matching rows.
@@ -38,6 +38,11 @@ pub trait Backend: Debug + Send + Sync {
 
     /// Returns when the oldest alert was received.
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError>;
+
+    /// Describes the alerts in the period of the query that are not available now.
+    fn missing(&self, _: &Query) -> Option<String> {
+        None
+    }
 
     /// Calls `visit` with the columns of all matching alerts. Without a resolution, times are not needed. Returns the reason
     /// if some alerts were not counted.

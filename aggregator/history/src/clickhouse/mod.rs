@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use self::sql::{AT, Sql};
 use super::backend::counts::{self, HOUR_MS};
 use super::backend::{Backend, Resolution, Visit};
-use super::columns::{ColumnsBuilder, Part};
+use super::block::columns::{ColumnsBuilder, Part};
 use super::record::Key;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Position, Query};
 
@@ -106,16 +106,15 @@ impl ClickHouse {
         let values: Vec<String> = columns.iter().map(|name| sql.column(name).into_list()).collect();
         let result = self.select(&format!("{key}, [{}]::Array(Array(String))", values.join(", ")), &sql, &end)?;
         let mut builder = ColumnsBuilder::default();
-        let mut alerts = Vec::new();
-        for line in result.lines() {
+        let (mut keys, mut alerts) = (Vec::new(), Vec::new());
+        for line in result.lines().take(GROUPS_MAX) {
             let (at, log_index, log_offset, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
-            builder.add_texts((at, log_index, log_offset), columns.iter().copied().zip(values));
+            builder.add_row();
+            columns.iter().zip(values).for_each(|(name, texts)| builder.set_texts(name, &texts));
+            keys.push((at, log_index, log_offset));
             alerts.push(count);
         }
-        let names: Vec<&str> = columns.iter().copied().collect();
-        let mut part = Part::in_memory(&builder.finish()?, &names).ok_or_else(|| unexpected("missing columns"))?;
-        part.alerts = alerts;
-        Ok(part)
+        Ok(Part { keys, alerts, columns: builder.encode().collect() })
     }
 
     /// Returns the positions of matching alerts, the newest first, and where the search stopped. If `alert_ids` are given,
@@ -180,7 +179,7 @@ impl Backend for ClickHouse {
             Cursor { received_at, position }
         });
         let (positions, next_cursor) = self.positions(&Query { cursor: query.cursor.or(end), ..query.clone() }, &[])?;
-        Ok(Page { alerts: self.alerts(&positions)?, next_cursor, head })
+        Ok(Page { alerts: self.alerts(&positions)?, next_cursor, head, missing: None })
     }
 
     fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError> {

@@ -9,7 +9,7 @@ use tiercel_detection::field::FieldType;
 use tiercel_detection::search::{SearchCondition, SearchField};
 use tiercel_proto::AlertId;
 
-use crate::columns::{FINGERPRINT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of};
+use crate::block::columns::{FINGERPRINT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of};
 use crate::record::Key;
 use crate::{Filter, Query};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 use tiercel_proto::error::Chain;
-use tiercel_state::{AlertSink, Command, Effect, Record, Reply, State};
+use tiercel_state::{AlertSink, ArchiveCursor, Command, Effect, Record, Reply, State};
 use tokio::sync::watch;
 
 use crate::blocking::blocking;
@@ -17,6 +17,9 @@ use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, TypeConfig};
 use crate::state_machine::snapshot::{Contents, SnapshotError, SnapshotFolder, name_of};
 use crate::state_machine::state_checksum::{DivergenceMonitor, is_checksum_due};
+
+/// How often the state machine checks whether a full sink has room again.
+const SINK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The applied state, shared with its readers.
 #[derive(Debug)]
@@ -100,6 +103,7 @@ impl StateMachine {
             Some((contents, file)) => (Applied::from(&contents.meta, contents.state), Some((contents.meta, file))),
             None => (Applied { state: State::default(), last: None, membership: Membership::default() }, None),
         };
+        sink.skip_to(applied.latest());
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
             notifications_pending: Arc::new(watch::channel(0).0),
@@ -164,6 +168,13 @@ impl Applied {
     fn from(meta: &SnapshotMeta, state: State) -> Self {
         Self { state, last: meta.last_log_id, membership: meta.last_membership.clone() }
     }
+
+    /// Returns a position after all alerts so far, and before all later ones.
+    fn latest(&self) -> ArchiveCursor {
+        let Some(last) = self.last else { return ArchiveCursor::default() };
+        let number = self.state.counters().accepted;
+        ArchiveCursor { received_at: self.state.now(), log_index: last.index, offset: u32::MAX, number }
+    }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -182,6 +193,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut replies = Vec::new();
         let mut has_pending = false;
         for entry in entries {
+            while self.sink.is_full() {
+                tokio::time::sleep(SINK_POLL_INTERVAL).await;
+            }
             let log_index = entry.log_id.index;
             let (reply, records, more_pending) = self.apply_one(entry)?;
             if !records.is_empty() {
@@ -216,7 +230,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let installed = on_disk(move || snapshots.install(&file)).await;
         let (contents, file) =
             installed.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
-        *self.shared.write() = Applied::from(meta, contents.state);
+        let applied = Applied::from(meta, contents.state);
+        self.sink.skip_to(applied.latest());
+        *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
         self.shared.update_versions();
         self.shared.notifications_pending.send_modify(|changes| *changes += 1);

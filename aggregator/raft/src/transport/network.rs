@@ -48,6 +48,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peers: self.peers.clone(),
             append_limit: AppendLimit::new(),
             is_reachable: true,
+            traffic: Traffic::Other,
         }
     }
 }
@@ -59,13 +60,15 @@ pub(crate) struct Connection {
     member: Member,
     peers: Peers,
     is_reachable: bool,
+    /// A task that has sent entries stays on their connection.
+    traffic: Traffic,
     append_limit: AppendLimit,
 }
 
 /// Method of the gRPC service. Both methods have the same signature.
 #[derive(Debug, Clone, Copy)]
 enum Call {
-    AppendEntries(Traffic),
+    AppendEntries,
     Vote,
 }
 
@@ -92,7 +95,7 @@ impl Connection {
             Ok(Err(error)) => Err(self.lost(error)),
             Err(_) => Err(RPCError::Timeout(openraft::error::Timeout {
                 action: match call {
-                    Call::AppendEntries(_) => RPCTypes::AppendEntries,
+                    Call::AppendEntries => RPCTypes::AppendEntries,
                     Call::Vote => RPCTypes::Vote,
                 },
                 id: self.peers.local_node.node,
@@ -103,13 +106,12 @@ impl Connection {
     }
 
     async fn send(&self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
-        let traffic = if let Call::AppendEntries(traffic) = call { traffic } else { Traffic::Other };
         // With an invalid address, the peer counts as unreachable and this node continues.
-        let client = self.peers.shared_client(&self.member.raft, traffic);
+        let client = self.peers.shared_client(&self.member.raft, self.traffic);
         let mut client = client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
         let request = v1::RaftRequest { body };
         let response = match call {
-            Call::AppendEntries(_) => client.append_entries(request).await,
+            Call::AppendEntries => client.append_entries(request).await,
             Call::Vote => client.vote(request).await,
         };
         response.map(|response| response.into_inner().body).map_err(|status| WireError::from(&status))
@@ -143,8 +145,10 @@ impl RaftNetwork<TypeConfig> for Connection {
         self.append_limit
             .begin(request.entries.len() as u64)
             .map_err(|entries| RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(entries)))?;
-        let traffic = if request.entries.is_empty() { Traffic::Other } else { Traffic::Entries };
-        let result = self.call(Call::AppendEntries(traffic), &request, option).await;
+        if !request.entries.is_empty() {
+            self.traffic = Traffic::Entries;
+        }
+        let result = self.call(Call::AppendEntries, &request, option).await;
         match &result {
             Ok(_) => self.append_limit.succeed(),
             // The next `begin` counts this timeout, as it does when openraft cancels the append.

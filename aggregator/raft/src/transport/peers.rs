@@ -1,5 +1,5 @@
 //! Connections to the other members. They outlive their requests, because a handshake with another region takes longer than the
-//! deadline of a vote. Log entries and snapshots have connections of their own, so that they delay nothing else.
+//! deadline of a vote. Log entries, snapshots and the history have connections of their own, so that they delay nothing else.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,10 +24,14 @@ use crate::protocol::types::{Member, NodeId};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
 use crate::transport::local_node::LocalNode;
 
+/// Time for some megabytes of the history from another region.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Traffic {
     Entries,
+    History,
     /// Votes, heartbeats and forwarded requests. The probes keep it open.
     Other,
 }
@@ -154,6 +158,17 @@ impl Peers {
         let body = self.local_node.seal(node, member, &())?;
         let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(unavailable)?;
         call(deadline, body, |request| client.timeout_now(request)).await
+    }
+
+    pub(crate) async fn read_history(
+        &self,
+        node: NodeId,
+        member: &Member,
+        request: Bytes,
+    ) -> Result<Result<Bytes, String>, WireError> {
+        let body = self.local_node.seal(node, member, &request)?;
+        let mut client = self.shared_client(&member.raft, Traffic::History).map_err(unavailable)?;
+        call(HISTORY_TIMEOUT, body, |request| client.read_history(request)).await
     }
 
     /// Requests the status of the node at this address, and measures the round-trip time.

@@ -140,11 +140,13 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
     let has_ids = arguments.ids || output.is_wide();
     let mut table = Table::new(&HEADING[usize::from(!has_ids)..]);
     let mut printed = 0;
+    let mut missing = Vec::new();
     while left > 0 {
         let page = page(client, &arguments.filters, left, &[("cursor", cursor.as_ref())]).await?;
         if cursor.is_none() {
             warn(&page.warnings);
         }
+        missing.extend(page.missing.filter(|it| !missing.contains(it)));
         left -= page.alerts.len().min(left);
         printed += page.alerts.len();
         for alert in &page.alerts {
@@ -165,6 +167,7 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
         let lines = if printed == 0 { vec!["no alerts".to_owned()] } else { table.lines() };
         lines.iter().try_for_each(|line| output.line(line))?;
     }
+    warn(&missing.iter().map(|missing| format!("the list may be partial: {missing}")).collect::<Vec<_>>());
     Ok(())
 }
 

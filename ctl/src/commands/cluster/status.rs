@@ -37,7 +37,8 @@ fn node(status: &Status) -> Table {
     table.row(&["APPLIED", &format!("{} of {}", optional(status.applied_index), optional(status.last_log_index))]);
     table.row(&["SNAPSHOT", &optional(status.snapshot_index)]);
     table.row(&["READY", &status.not_ready.as_ref().map_or("yes".to_owned(), |reason| format!("no: {reason}"))]);
-    table.row(&["HISTORY", &format!("{} alerts, {} bytes", history.alerts, history.bytes)]);
+    let missing = if history.missing > 0 { format!("; {} alerts are missing", history.missing) } else { String::new() };
+    table.row(&["HISTORY", &format!("{} alerts, {} bytes{missing}", history.alerts, history.bytes)]);
     table
 }
 

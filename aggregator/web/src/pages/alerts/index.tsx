@@ -173,6 +173,11 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               ↑ {describeNew(pages.fresh)} <kbd>.</kbd>
             </button>
           )}
+          {histogram.value?.reason && (
+            <Notice kind="notice">
+              <p>Not all alerts are included: {histogram.value.reason}.</p>
+            </Notice>
+          )}
           {selected.size > 0 && (
             <Notice kind="notice">
               <p>

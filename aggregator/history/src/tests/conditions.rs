@@ -177,20 +177,17 @@ impl Server {
         let error = missing.query(&Query::default()).unwrap_err().to_string();
         assert!(error.contains("Unknown table"), "{error}");
 
-        let manual = include_str!("../../../docs/history.md");
+        let manual = include_str!("../../../../docs/history.md");
         let table = manual.split("```sql\n").find(|text| text.starts_with("CREATE TABLE falco"));
         let table = table.unwrap().split(';').next().unwrap();
         let client = self.http.client(&[]).unwrap();
         self.runtime.block_on(client.send(client.post().body(table))).unwrap();
         let insert = [("date_time_input_format", "best_effort"), ("query", "INSERT INTO falco FORMAT JSONEachRow")];
         let url = Url::parse_with_params(self.http.url.as_ref().unwrap(), insert).unwrap();
-        let mut after = None;
-        loop {
-            let page = store.read_after(after, 30).unwrap();
-            if page.through.is_none() {
-                break;
-            }
-            let documents = page.alerts.iter().map(|alert| serde_json::from_str(&alert.to_json()).unwrap());
+        for block in store.blocks() {
+            let rows: Vec<u32> = (0..block.summary.rows.try_into().unwrap()).collect();
+            let alerts = block.read(|reader| reader.alerts(&rows)).unwrap().unwrap();
+            let documents = alerts.iter().map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
             let rows: String = documents.map(|document| row(&document).to_string() + "\n").collect();
             // Batches can be repeated.
             for _ in 0..2 {
@@ -198,7 +195,6 @@ impl Server {
                     .block_on(client.send(client.request(Method::POST, url.clone()).body(rows.clone())))
                     .unwrap();
             }
-            after = page.through;
         }
         ClickHouse::new(&options("falco"), self.runtime.handle().clone()).unwrap()
     }
@@ -233,7 +229,7 @@ fn row(alert: &Value) -> Value {
 /// This crate does not depend on the receivers, so it reads the requests that their tests have recorded.
 #[test]
 fn rows_are_those_of_the_receiver() {
-    let (_, requests) = include_str!("../../notify/tests/presets.txt").split_once("=== clickhouse\n").unwrap();
+    let (_, requests) = include_str!("../../../notify/tests/presets.txt").split_once("=== clickhouse\n").unwrap();
     let sent: Value = serde_json::from_str(requests.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
     assert_eq!(row(&serde_json::from_str(sent["alert"].as_str().unwrap()).unwrap()), sent);
 }
@@ -354,17 +350,14 @@ fn check_conditions(server: Option<&Server>) {
                 "tags": tags[pick(3)], "output": format!("12:00:00.000000000: {} {rule}", priority.name()),
             });
             let mut record = record(n, 0, n * HOUR_MS, rule, priority, &host);
-            record.record.alert.sender = agent(&host);
-            record.record.alert.fingerprint = n.into();
-            record.record.alert.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
+            record.fingerprint = n.into();
+            record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
-            record.record.alert.processes = v1::AlertProcesses { processes: vec![process] }.encode_to_vec().into();
+            record.processes = v1::AlertProcesses { processes: vec![process] }.encode_to_vec().into();
             record
         })
         .collect();
-    let (_directory, store) = store_with(&records[..40], 40);
-    store.rewrite(store.recent_keys(), |_| true).unwrap();
-    store.append(&records[40..]).unwrap();
+    let (_directory, store) = store_with(&records, 40);
     let database = server.map(|server| server.database(&store));
     database.iter().for_each(|database| compare(&store, database));
 

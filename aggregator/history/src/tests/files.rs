@@ -1,0 +1,147 @@
+//! Damage, crashes, backups and old formats.
+
+use super::*;
+
+fn numbers(store: &Store) -> Vec<u64> {
+    all_alerts(store).iter().rev().map(|alert| alert.cursor.position.log_index).collect()
+}
+
+/// One file with three blocks of 1,100 alerts.
+fn three_blocks() -> (tempfile::TempDir, PathBuf) {
+    let (directory, mut store) = store_with(&(1..=3_300).map(shell).collect::<Vec<_>>(), 1_100);
+    flush(&store);
+    trim(&mut store, FOREVER, 0);
+    let [path] = &*segment_files(directory.path()) else { panic!("small segments are merged") };
+    (directory, path.clone())
+}
+
+#[test]
+fn any_damaged_byte_loses_one_block_and_searches_say_so() {
+    let (directory, path) = three_blocks();
+    let bytes = fs::read(&path).unwrap();
+    let third = bytes.len() / 3;
+    for at in (0..24).chain((24..bytes.len()).step_by(bytes.len() / 40)).chain([third, bytes.len() - 1]) {
+        segment_files(directory.path()).iter().for_each(|path| fs::remove_file(path).unwrap());
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 0x10;
+        fs::write(&path, damaged).unwrap();
+        let store = Store::open(directory.path(), FOREVER).unwrap();
+        store.skip_to(shell(3_300).cursor);
+        let page = store.query(&Query { limit: 9_999, ..search("rule exists") }).unwrap();
+        assert!(page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()), "byte {at}");
+        store.blocks().iter().for_each(|block| drop(block.read(|reader| reader.verify())));
+        store.trim(UnixMillis(0)).unwrap();
+        assert_eq!(store.gaps().iter().map(|gap| gap.alerts()).collect::<Vec<_>>(), [1_100], "byte {at}");
+        assert!(!path.exists());
+    }
+}
+
+#[test]
+fn truncated_and_deleted_files_are_gaps() {
+    let damages: [(fn(&Path), usize); 4] = [
+        (|path| fs::remove_file(path).unwrap(), 0),
+        (|path| fs::write(path, []).unwrap(), 0),
+        (|path| fs::write(path, vec![0xff; size_of(path).try_into().unwrap()]).unwrap(), 0),
+        (|path| fs::File::options().write(true).open(path).unwrap().set_len(size_of(path) / 2).unwrap(), 1_100),
+    ];
+    for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let (directory, path) = three_blocks();
+        let running = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
+        damage(&path);
+        let store = running.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
+        store.skip_to(shell(3_300).cursor);
+        let page = store.query(&Query { limit: 9_999, ..search("rule exists") }).unwrap();
+        assert_eq!(page.alerts.len(), left);
+        assert!(page.missing.unwrap().contains(&format!(" {} alerts", 3_300 - left)));
+    }
+}
+
+#[test]
+fn later_format_is_an_error_and_not_damage() {
+    let (directory, path) = three_blocks();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[16] += 1;
+    let length = u32::from_le_bytes(bytes[8..12].try_into().unwrap()) as usize;
+    let checksum = crc32fast::hash(&bytes[16..16 + length]);
+    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(&path, &bytes).unwrap();
+    let error = tiercel_proto::error::Chain(&Store::open(directory.path(), FOREVER).unwrap_err()).to_string();
+    assert!(error.ends_with("it has format 7, but this release reads format 6; install a newer release"), "{error}");
+    assert_eq!(fs::read(&path).unwrap(), bytes);
+}
+
+#[test]
+fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
+    let (directory, _) = three_blocks();
+    let (other, store) = store_with(&(1..=4_000).map(shell).collect::<Vec<_>>(), 700);
+    flush(&store);
+    for path in segment_files(other.path()) {
+        fs::copy(&path, directory.path().join("history").join(path.file_name().unwrap())).unwrap();
+    }
+    for _ in 0..2 {
+        let store = Store::open(directory.path(), FOREVER).unwrap();
+        assert_eq!((numbers(&store), store.gaps()), ((1..=4_000).collect(), vec![]));
+        assert_eq!(lock(&store.totals).bytes, size_of(directory.path()));
+    }
+}
+
+#[test]
+fn search_reads_segments_that_are_removed_meanwhile() {
+    let (directory, path) = three_blocks();
+    let mut store = Store::open(directory.path(), FOREVER).unwrap();
+    let blocks = store.blocks();
+    trim(&mut store, NOTHING, 9_999);
+    assert_eq!(blocks[0].read(|reader| reader.alerts(&[0])).unwrap().unwrap().len(), 1);
+    drop(blocks);
+    assert!(!path.exists());
+}
+
+#[test]
+fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lacks() {
+    let [first, second, backups, restored] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let retention = Retention { bytes_max: 4 << 20, ..FOREVER };
+    let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
+        let history = History::open(directory, retention).unwrap();
+        append(&history, numbers.map(shell));
+        history.flush();
+        history.back_up(backups.path()).unwrap()
+    };
+    assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
+    let before = segment_files(backups.path());
+    assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
+    assert!(before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()), "{before:?}");
+    assert_eq!(History::restore(backups.path(), restored.path(), retention).unwrap(), 9_500);
+    assert_eq!(numbers(&Store::open(restored.path(), retention).unwrap()), (1..=9_500).collect::<Vec<_>>());
+}
+
+/// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export of all alerts.
+#[test]
+fn histories_of_all_formats_are_read() {
+    for format in [5, 6] {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = format!("{}/tests/data/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        assert!(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(directory.path()).status().unwrap().success());
+        let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
+        for _ in 0..2 {
+            let history = History::open(directory.path(), FOREVER).unwrap();
+            let alerts = all_alerts(&history.store);
+            assert_eq!((alerts.len(), history.store.gaps()), (exported.lines().count(), vec![]));
+            for (alert, line) in alerts.iter().zip(exported.lines()) {
+                let [found, expected]: [serde_json::Value; 2] = [&*alert.alert_json, line].map(|it| it.parse().unwrap());
+                found.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(value, &expected[key]));
+                assert_eq!([&expected["id"], &expected["outcome"]], [&alert.alert_id.to_string(), alert.outcome.name()]);
+            }
+            assert_eq!(history.series().iter().map(|(_, count)| count.alerts).sum::<u64>(), alerts.len() as u64);
+            let files = fs::read_dir(directory.path().join("history")).unwrap().count();
+            assert_eq!(files, segment_files(directory.path()).len() + 1, "old segments are deleted");
+        }
+    }
+}
+
+#[test]
+fn damaged_database_of_an_earlier_release_is_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("history.redb"), [0x55; 9_000]).unwrap();
+    let error = Store::open(directory.path(), FOREVER).unwrap_err().to_string();
+    assert!(error.starts_with("failed to convert history") && error.contains("move the file away"), "{error}");
+}

@@ -1,0 +1,196 @@
+//! Several histories that fill each other's gaps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::{Members, Repair, Replica};
+
+/// Other members; those without a store do not respond.
+#[derive(Clone, Default)]
+struct Others {
+    stores: BTreeMap<u64, Option<Arc<Store>>>,
+    /// Changes their responses on the way.
+    flips_a_bit: bool,
+}
+
+impl Members for Others {
+    fn others(&self) -> Vec<u64> {
+        self.stores.keys().copied().collect()
+    }
+
+    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
+        let mut response = crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?.to_vec();
+        *response.last_mut().unwrap() ^= u8::from(self.flips_a_bit);
+        Ok(response.into())
+    }
+
+    async fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+}
+
+type Member = (tempfile::TempDir, Arc<Store>);
+
+/// A member that has applied 3,000 alerts, and has stored these.
+fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
+    let (directory, store) = store_with(&[], 1);
+    for rows in numbers.into_iter().map(shell).collect::<Vec<_>>().chunks(per_block) {
+        flush(&store);
+        store.append(rows);
+    }
+    store.skip_to(ArchiveCursor { offset: u32::MAX, ..shell(3_000).cursor });
+    (directory, Arc::new(store))
+}
+
+/// Removes alerts as the retention does.
+fn evict((_, store): &Member, is_evicted: impl Fn(u64) -> bool) {
+    flush(store);
+    let kept = store.segments.rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| !is_evicted(it.cursor.number));
+    store.segments.replace(&store.segments.list(), &kept.unwrap()).unwrap();
+}
+
+fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<Others> {
+    let stores = (1..).zip(others.iter().map(|other| other.map(|(_, store)| Arc::clone(store)))).collect();
+    Replica { store: Arc::clone(store), members: Others { stores, flips_a_bit: false } }
+}
+
+fn run<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
+}
+
+fn repair(replica: &Replica<Others>) -> Repair {
+    let mut results = (0..100).map(|_| run(replica.repair()).unwrap());
+    results.find(|result| !matches!(result, Repair::Copied { .. })).expect("each copy makes progress")
+}
+
+/// Returns the numbers of the alerts that an archive gets, and why it stops early.
+fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<String>) {
+    let (mut after, mut numbers) = (ArchiveCursor::default(), Vec::new());
+    loop {
+        let page = match run(replica.read_after(after, alerts_max)) {
+            Ok(page) => page,
+            Err(error) => return (numbers, Some(error.to_string())),
+        };
+        assert!(page.alerts.len() <= alerts_max);
+        numbers.extend(page.alerts.iter().map(|alert| alert.log_index));
+        let Some(through) = page.through else { return (numbers, None) };
+        after = through;
+    }
+}
+
+fn difference(replica: &Replica<Others>) -> Option<String> {
+    let mut after = ArchiveCursor::default();
+    loop {
+        let difference;
+        (after, difference) = run(replica.check(after)).unwrap()?;
+        if difference.is_some() {
+            return difference;
+        }
+    }
+}
+
+#[test]
+fn gaps_are_filled_from_members_that_have_gaps_themselves() {
+    let whole = all_alerts(&member(1..=3_000, 3_000).1);
+    let mut random = StdRng::seed_from_u64(1);
+    for _ in 0..10 {
+        let owners: Vec<u8> = (0..=30).map(|_| random.random_range(1..8)).collect();
+        let has = |bit: u8, number: u64| owners[usize::try_from(number / 100).unwrap()] & bit != 0;
+        let members = [(1, 170), (2, 1_100), (4, 3_000)].map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
+        let replica = replica(&members[0], &[Some(&members[1]), Some(&members[2])]);
+        assert_eq!(archive(&replica, 77), ((1..=3_000).collect(), None), "{owners:?}");
+        assert_eq!(repair(&replica), Repair::Complete, "{owners:?}");
+        assert_eq!((all_alerts(&replica.store) == whole, difference(&replica)), (true, None), "{owners:?}");
+    }
+}
+
+#[test]
+fn gap_is_given_up_only_when_all_members_have_responded() {
+    let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), 500));
+    let missing = "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z".to_owned();
+    let waiting = replica(&own, &[Some(&other), None]);
+    let reason = "failed to ask node 2: it is down".to_owned();
+    assert_eq!(archive(&waiting, 1_000), ((1..=10).collect(), Some(format!("waiting for {missing}: {reason}"))));
+    assert_eq!(repair(&waiting), Repair::Waiting { missing: missing.clone(), reason });
+
+    let (directory, behind) = store_with(&ten()[..5], 5);
+    let behind = (directory, Arc::new(behind));
+    assert!(archive(&replica(&own, &[Some(&behind)]), 1_000).1.unwrap().ends_with("it has not applied these alerts yet"));
+
+    let lost = replica(&own, &[Some(&other)]);
+    assert_eq!(archive(&lost, 1_000), ((1..=10).chain(21..=3_000).collect(), None));
+    assert_eq!(repair(&lost), Repair::Lost { missing });
+
+    let whole = member(1..=3_000, 500);
+    assert_eq!(archive(&replica(&own, &[None, Some(&whole)]), 1_000), ((1..=3_000).collect(), None));
+}
+
+#[test]
+fn archive_gets_alerts_that_only_the_leader_has_evicted() {
+    let [own, second, third] = [300, 1_100, 3_000].map(|per_block| member(1..=3_000, per_block));
+    evict(&own, |n| n < 1_000 || n % 2 == 0);
+    evict(&second, |n| n < 500 || n % 3 == 0);
+    evict(&third, |n| n < 2_000);
+    let replica = replica(&own, &[Some(&second), Some(&third), None]);
+    let expected = (500..=3_000).filter(|n| n % 3 != 0 || (*n >= 1_000 && n % 2 != 0) || *n >= 2_000).collect();
+    assert_eq!(archive(&replica, 400), (expected, None));
+    assert_eq!((repair(&replica), difference(&replica)), (Repair::Complete, None), "the retention explains it");
+}
+
+#[test]
+fn new_member_prefers_the_member_that_has_evicted_nothing() {
+    let [new, evicted, whole] = [0, 3_000, 3_000].map(|last| member(1..=last, 1_100));
+    evict(&evicted, |n| n % 2 == 0);
+    assert_eq!(repair(&replica(&new, &[Some(&evicted), Some(&whole)])), Repair::Complete);
+    assert_eq!(all_alerts(&new.1).len(), 3_000);
+}
+
+#[test]
+fn damaged_response_is_not_stored() {
+    let [new, whole] = [0, 3_000].map(|last| member(1..=last, 3_000));
+    let mut replica = replica(&new, &[Some(&whole)]);
+    replica.members.flips_a_bit = true;
+    let Repair::Waiting { reason, .. } = repair(&replica) else { panic!("it was accepted") };
+    assert_eq!(reason, "node 1 sent a damaged block: wrong checksum");
+}
+
+#[test]
+fn check_finds_damage_that_no_search_has_read_and_the_block_is_copied_again() {
+    let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
+    let path = &segment_files(own.0.path())[1];
+    let mut bytes = fs::read(path).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(path, bytes).unwrap();
+    let replica = replica(&own, &[Some(&other)]);
+    assert_eq!((difference(&replica), own.1.gaps().len()), (None, 1));
+    assert_eq!(repair(&replica), Repair::Complete);
+    assert_eq!((all_alerts(&own.1), path.exists()), (all_alerts(&other.1), false));
+}
+
+#[test]
+fn one_other_alert_is_a_difference() {
+    let own = member(1..=3_000, 1_100);
+    let mut rows: Vec<_> = (1..=3_000).map(shell).collect();
+    rows[1_500].alert_id = alert_id(0, 0);
+    let (directory, other) = store_with(&rows, 700);
+    let difference = difference(&replica(&own, &[Some(&(directory, Arc::new(other)))])).unwrap();
+    assert!(difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "), "{difference}");
+}
+
+#[test]
+fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
+    // The history has 1,000 alerts, the backup had 800, and the new cluster continues with 801.
+    let later = |number| Row { cursor: ArchiveCursor { received_at: UnixMillis(5_000), ..shell(number).cursor }, ..shell(number) };
+    let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
+    restored.skip_to(later(800).cursor);
+    assert_eq!(restored.append(&(801..=900).map(later).collect::<Vec<_>>()), 0);
+    let restored = (directory, Arc::new(restored));
+    let (directory, new) = store_with(&[], 1);
+    new.skip_to(later(900).cursor);
+    let new = (directory, Arc::new(new));
+    let replica = replica(&new, &[Some(&restored)]);
+    assert_eq!((repair(&replica), difference(&replica)), (Repair::Complete, None));
+    assert_eq!((all_alerts(&new.1).len(), restored.1.gaps()), (1_100, vec![]));
+}
