@@ -52,10 +52,16 @@ impl Members for Peers {
 
 /// Runs until `stop` is cancelled. After all blocks were checked, the next pass begins `check_interval` later. Must be called
 /// inside a tokio runtime.
-pub fn start(cluster: Cluster, replica: Replica<impl Members + 'static>, check_interval: Duration, stop: CancellationToken) {
+pub fn start(
+    cluster: Cluster,
+    replica: Replica<impl Members + 'static>,
+    check_interval: Duration,
+    stop: CancellationToken,
+) {
     let check_at = Instant::now();
     let pass = Pass::default();
-    let mut keeper = Keeper { cluster, replica, check_interval, check_at, pass, difference: None, repair: Repair::Complete };
+    let mut keeper =
+        Keeper { cluster, replica, check_interval, check_at, pass, difference: None, repair: Repair::Complete };
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
             let pause = keeper.round().await.unwrap_or_else(|error| {

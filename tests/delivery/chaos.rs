@@ -60,3 +60,8 @@ fn nothing_is_lost_or_notified_twice_with_seeds_64_to_67() {
 fn nothing_is_lost_or_notified_twice_with_seeds_68_to_71() {
     check(68);
 }
+
+#[test]
+fn nothing_is_lost_or_notified_twice_with_seeds_72_to_75() {
+    check(72);
+}

@@ -7,6 +7,7 @@ mod failover;
 mod fallback;
 mod flood;
 mod harness;
+mod history;
 mod no_quorum;
 mod revocation;
 mod rule_bundles;

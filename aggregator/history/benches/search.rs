@@ -27,7 +27,7 @@ const ALERTS_PER_ENTRY: usize = 10_000;
 const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Repetitions of each search, with different values.
-const REPETITIONS: u64 = 40;
+const REPETITIONS: u64 = 20;
 
 /// The slowest of twenty searches may take this long.
 const GOAL: Duration = Duration::from_millis(300);
@@ -47,18 +47,17 @@ fn main() {
         let records = numbers.map(|number| record(number, received_at(number), &mut random)).collect();
         history.record(first + 1, records);
         let began_at = Instant::now();
-        writer.catch_up();
+        writer.catch_up(false);
         writing += began_at.elapsed();
     }
-    std::thread::scope(|scope| {
-        let flush = scope.spawn(|| history.flush());
-        while !flush.is_finished() {
-            writer.catch_up();
-        }
-    });
+    writer.catch_up(true);
     let totals = history.stats().totals;
     let micros = writing.as_secs_f64() * 1e6 / alerts as f64;
-    println!("{} alerts; each takes {} bytes on disk and {micros:.1} µs to write\n", totals.records, totals.bytes / alerts);
+    println!(
+        "{} alerts; each takes {} bytes on disk and {micros:.1} µs to write\n",
+        totals.records,
+        totals.bytes / alerts
+    );
     println!("{:<12} {:<60} {:>8} {:>8} {:>8}", "search", "condition", "median", "p95", "longest");
 
     let history = history.backend();

@@ -76,7 +76,8 @@ fn read(path: &Path, segments: &Segments, has_gaps: bool) -> Result<(), Box<dyn 
         let (offset, length, bytes) = block.value();
         let mut bytes = bytes.to_vec();
         if let Some((_, info)) = index.range(..=key.value())?.next_back().transpose()?.filter(|_| bytes.is_empty()) {
-            let path = segments.directory.join(format!("{}.segment", postcard::take_from_bytes::<u64>(info.value())?.0));
+            let path =
+                segments.directory.join(format!("{}.segment", postcard::take_from_bytes::<u64>(info.value())?.0));
             bytes.resize(length.try_into()?, 0);
             if let Err(error) = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, offset)) {
                 crate::block::is_damage(&error).then_some(()).ok_or_else(|| HistoryError::file(&path, error))?;
@@ -101,9 +102,12 @@ fn read(path: &Path, segments: &Segments, has_gaps: bool) -> Result<(), Box<dyn 
 
 fn add_rows(writer: &mut BlockWriter, mut bytes: &[u8], has_gaps: bool) {
     while let Ok((row, rest)) = postcard::take_from_bytes::<OldRow<'_>>(bytes) {
-        let OldRow { key: (at, log_index, offset), number, alert_id, fingerprint, seen, sender, body, processes, .. } = row;
+        let OldRow {
+            key: (at, log_index, offset), number, alert_id, fingerprint, seen, sender, body, processes, ..
+        } = row;
         let cursor = ArchiveCursor { received_at: UnixMillis(at), log_index, offset, number };
-        let row = Row { cursor, alert_id, fingerprint, seen, sender, outcome: row.outcome.to_outcome(), body, processes };
+        let row =
+            Row { cursor, alert_id, fingerprint, seen, sender, outcome: row.outcome.to_outcome(), body, processes };
         let last = writer.span();
         if last == Span::default() || (has_gaps && row.before().number > last.through.number) {
             writer.jump_to(row.before());

@@ -43,7 +43,7 @@ pub use store::Totals;
 pub use writer::Writer;
 
 use bytes::Bytes;
-use tiercel_state::{AlertSink, ArchiveCursor, Record, Sender};
+use tiercel_state::{AlertSink, ArchiveCursor, Record, Sender, UnixMillis};
 
 use queue::QUEUED_BYTES_MAX;
 use record::Row;
@@ -103,10 +103,10 @@ impl History {
         Ok((Self { store, stats, writer: Mutex::default() }, writer))
     }
 
-    /// Prepares the history in `data_dir` for a new log. Its alerts are ordered by time, so those that a wrong clock has
-    /// dated into the future would make the alerts of the new log look stored already.
-    pub fn prepare_for_new_log(data_dir: &Path, retention: Retention) -> Result<(), HistoryError> {
-        if Store::open(data_dir, retention)?.segments.set_aside_after(SystemTime::now().into())? {
+    /// Prepares the history in `data_dir` for a new log whose clock begins at `now`. Alerts are ordered by time, so those
+    /// that a wrong clock has dated later would make the alerts of the new log look stored already.
+    pub fn prepare_for_new_log(data_dir: &Path, retention: Retention, now: UnixMillis) -> Result<(), HistoryError> {
+        if Store::open(data_dir, retention)?.segments.set_aside_after(now)? {
             drop(std::fs::remove_file(data_dir.join(DIRECTORY).join(series::FILE_NAME)));
         }
         Ok(())
@@ -149,7 +149,9 @@ impl History {
 
     /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other members are not counted.
     pub fn series(&self) -> Vec<(SeriesLabels, SeriesCount)> {
-        lock(&self.store.series).counts.iter().map(|(labels, count)| (labels.clone(), *count)).collect()
+        let mut series = Vec::from_iter(lock(&self.store.series).counts.clone());
+        series.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        series
     }
 
     /// Returns current statistics without reading from disk.
@@ -188,7 +190,9 @@ impl AlertSink for History {
     /// Waiting without a limit for a broken disk would let the log grow forever.
     fn flush(&self) {
         if !self.store.queue.flush() {
-            tracing::warn!("history not written before snapshot: after a crash, it needs these alerts from other members");
+            tracing::warn!(
+                "history not written before snapshot: after a crash, it needs these alerts from other members"
+            );
         }
     }
 }

@@ -163,7 +163,10 @@ impl Queue {
         timeout: Duration,
         is_over: impl Fn(&QueueState) -> bool,
     ) -> MutexGuard<'a, QueueState> {
-        self.changed.wait_timeout_while(state, timeout, |state| !is_over(state)).unwrap_or_else(PoisonError::into_inner).0
+        self.changed
+            .wait_timeout_while(state, timeout, |state| !is_over(state))
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
     }
 }
 

@@ -51,11 +51,19 @@ enum Request {
 pub enum Repair {
     /// There is no gap.
     Complete,
-    Copied { missing: String, bytes: u64 },
+    Copied {
+        missing: String,
+        bytes: u64,
+    },
     /// A member that may have the alerts does not respond.
-    Waiting { missing: String, reason: String },
+    Waiting {
+        missing: String,
+        reason: String,
+    },
     /// No member has the alerts.
-    Lost { missing: String },
+    Lost {
+        missing: String,
+    },
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -112,7 +120,8 @@ impl<M: Members> Replica<M> {
     pub async fn check(&self, after: ArchiveCursor) -> Result<Option<(ArchiveCursor, Option<String>)>, HistoryError> {
         let verify = move |store: &Store| {
             // The last block grows, so it is not checked again for its new alerts.
-            let Some(block) = store.blocks().into_iter().find(|it| it.span().after >= after && it.span().through > after)
+            let Some(block) =
+                store.blocks().into_iter().find(|it| it.span().after >= after && it.span().through > after)
             else {
                 return Ok(None);
             };
@@ -165,7 +174,11 @@ impl<M: Members> Replica<M> {
             }
             if let Some(through) = page.alerts.keys().next_back().copied() {
                 let is_full = page.span.through < head || page.alerts.len() >= alerts_max;
-                return Ok(ArchivePage { alerts: page.alerts.into_values().collect(), through: Some(through), is_full });
+                return Ok(ArchivePage {
+                    alerts: page.alerts.into_values().collect(),
+                    through: Some(through),
+                    is_full,
+                });
             }
             after = page.span.through;
         }
@@ -186,7 +199,8 @@ impl<M: Members> Replica<M> {
 
     async fn ask_for_blocks(&self, node: u64, request: Request, span: Span) -> Result<Vec<Arc<Block>>, String> {
         let blocks = self.ask::<Vec<Bytes>>(node, request).await?.into_iter().map(|it| Block::decode(it).map(Arc::new));
-        let blocks: Vec<_> = blocks.collect::<Result<_, _>>().map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
+        let blocks: Vec<_> =
+            blocks.collect::<Result<_, _>>().map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
         let is_valid = blocks.iter().all(|block| block.span().overlaps(span))
             && blocks.is_sorted_by(|left, right| left.span().through <= right.span().after);
         if is_valid { Ok(blocks) } else { Err(format!("node {node} sent other alerts than requested")) }
@@ -249,7 +263,9 @@ fn digest(blocks: &[Arc<Block>], span: Span) -> Result<Option<(u64, u64)>, Histo
     }
     let (mut count, mut sum) = (0, 0_u64);
     for block in blocks {
-        let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))? else { return Ok(None) };
+        let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))? else {
+            return Ok(None);
+        };
         for (cursor, id) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
             (count, sum) = (count + 1, sum.wrapping_add(cursor.number.wrapping_mul(id.into()) ^ cursor.log_index));
         }
@@ -273,7 +289,8 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
         }
     };
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
-    for block in blocks.iter().filter(|block| block.span().overlaps(span) && block.span().after < block.span().through) {
+    for block in blocks.iter().filter(|block| block.span().overlaps(span) && block.span().after < block.span().through)
+    {
         if bytes >= bytes_max {
             break;
         }

@@ -77,8 +77,10 @@ impl Segments {
             let oldest = segment.blocks.iter().find_map(|block| block.summary.ends);
             oldest.is_some_and(|(oldest, _)| self.retention.is_overdue(oldest.received_at, now))
         };
+        // A segment is not rewritten for a much smaller one after it: more of those follow.
         let is_small = |pair: &&[Arc<Segment>]| {
             pair[0].span.through.number == pair[1].span.after.number
+                && pair[0].bytes <= 4 * pair[1].bytes
                 && pair[0].bytes + pair[1].bytes <= self.retention.segment_bytes()
         };
         loop {
@@ -100,7 +102,11 @@ impl Segments {
     }
 
     /// Chooses the segment that loses the largest part, because rewriting it frees most space, and what it loses.
-    fn next_eviction(&self, segments: &[Arc<Segment>], other_bytes: u64) -> Result<Option<(usize, Usage)>, HistoryError> {
+    fn next_eviction(
+        &self,
+        segments: &[Arc<Segment>],
+        other_bytes: u64,
+    ) -> Result<Option<(usize, Usage)>, HistoryError> {
         // A new segment exists together with the two that it replaces, and the next one can be twice as large.
         let bytes_max = self.retention.bytes_max.saturating_sub(other_bytes + 4 * self.retention.segment_bytes());
         let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();

@@ -84,8 +84,14 @@ impl Segments {
             if is_intact && is_next { list.push(segment) } else { others.push(segment) }
         }
         let (list, progress_at) = (Mutex::new(list), Arc::new(Mutex::new(Instant::now())));
-        let segments =
-            Self { directory: directory.to_owned(), retention, list, changing: Mutex::new(()), progress_at, _lock: locked };
+        let segments = Self {
+            directory: directory.to_owned(),
+            retention,
+            list,
+            changing: Mutex::new(()),
+            progress_at,
+            _lock: locked,
+        };
         for segment in others {
             segments.insert(&segment.blocks, &[])?;
             segment.file.is_obsolete.store(true, Ordering::Relaxed);
@@ -142,7 +148,8 @@ impl Segments {
             let Some(entries) = block.read(|reader| reader.entries())? else { continue };
             let kept = (0..).zip(&entries).filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
             let rows: Vec<u32> = kept.map(|(row, _)| row).collect();
-            let part = Span { after: block.span().after.max(span.after), through: block.span().through.min(span.through) };
+            let part =
+                Span { after: block.span().after.max(span.after), through: block.span().through.min(span.through) };
             let is_small = block.length < SMALL_BLOCK_BYTES && rows.len() < ROWS_MAX / 4;
             if rows.len() == entries.len() && part == block.span() && !is_small {
                 writer.jump_to(part.through);
@@ -191,7 +198,11 @@ impl Segments {
     }
 
     /// The file is complete and on disk when it gets its name.
-    pub(crate) fn write_file<'a>(&self, path: &Path, parts: impl IntoIterator<Item = &'a [u8]>) -> Result<(), HistoryError> {
+    pub(crate) fn write_file<'a>(
+        &self,
+        path: &Path,
+        parts: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<(), HistoryError> {
         let partial = path.with_extension(PARTIAL);
         let write = || {
             let mut file = PacedFile::create(&partial)?;

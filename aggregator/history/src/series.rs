@@ -3,7 +3,7 @@
 //! Label values come from alerts, and short-lived pods create new ones all the time. So the number of series is
 //! limited, and inactive series expire.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ pub struct SeriesCount {
 /// All series, within the limits.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SeriesTable {
-    pub(crate) counts: BTreeMap<SeriesLabels, SeriesCount>,
+    pub(crate) counts: HashMap<SeriesLabels, SeriesCount>,
     /// The last alert that is counted.
     through: ArchiveCursor,
     /// Alerts counted with replaced labels since the process started.
@@ -87,7 +87,8 @@ impl SeriesTable {
     /// Begins at zero if the file is missing or damaged, because it only affects dashboards.
     pub(crate) fn read(path: &Path) -> Self {
         let Ok(bytes) = std::fs::read(path) else { return Self::default() };
-        let intact = bytes.split_last_chunk().filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
+        let intact =
+            bytes.split_last_chunk().filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
         let table = intact.and_then(|(bytes, _)| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "counts of alerts are damaged, and begin at zero");
             Self::default()
@@ -106,7 +107,8 @@ impl SeriesTable {
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
         let mut counts = FxHashMap::<_, SeriesCount>::default();
         for (cursor, alert) in &alerts[alerts.partition_point(|(cursor, _)| *cursor <= self.through)..] {
-            let texts = [alert.rule, alert.hostname, alert.source, alert.text("k8s.ns.name"), alert.text("k8s.pod.name")];
+            let texts =
+                [alert.rule, alert.hostname, alert.source, alert.text("k8s.ns.name"), alert.text("k8s.pod.name")];
             let count = counts.entry((texts, alert.priority.number(), &alert.tags)).or_default();
             *count = SeriesCount { alerts: count.alerts + 1, last_at: cursor.received_at };
             self.through = *cursor;
@@ -160,7 +162,10 @@ mod tests {
             source: "syscall",
             hostname: "web-1",
             output: "",
-            fields: vec![("k8s.ns.name", ValueView::Other(FieldValue::Missing)), ("k8s.pod.name", ValueView::Text(pod))],
+            fields: vec![
+                ("k8s.ns.name", ValueView::Other(FieldValue::Missing)),
+                ("k8s.pod.name", ValueView::Text(pod)),
+            ],
             tags: vec!["a", "b"],
         };
         table.count(&[(ArchiveCursor { received_at: at, ..ArchiveCursor::default() }, alert)]);

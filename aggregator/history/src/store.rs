@@ -160,7 +160,8 @@ impl Store {
 
     pub(crate) fn update_totals(&self) {
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
-        let bytes = self.segments.list().iter().map(|segment| segment.bytes).sum::<u64>() + lock(&self.series).file_bytes;
+        let bytes =
+            self.segments.list().iter().map(|segment| segment.bytes).sum::<u64>() + lock(&self.series).file_bytes;
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>() + recent.cursors().len() as u64;

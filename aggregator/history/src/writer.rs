@@ -46,9 +46,10 @@ impl Writer {
         }
     }
 
-    /// Does what is queued, without waiting for more.
-    pub fn catch_up(&mut self) {
-        let work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
+    /// Does what is queued, without waiting for more. With `must_flush`, all alerts are on disk afterwards.
+    pub fn catch_up(&mut self, must_flush: bool) {
+        let mut work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
+        work.must_flush |= must_flush;
         self.round(&work);
     }
 
@@ -101,7 +102,12 @@ impl Writer {
         let Some(sender) = removed.top_sender else { return };
         if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL) {
             let (kind, top_sender, evicted) = (sender.kind.name(), &*sender.name, stats.evicted_records);
-            tracing::info!(kind, top_sender, evicted, "history is full, evicted the oldest alerts of its largest senders");
+            tracing::info!(
+                kind,
+                top_sender,
+                evicted,
+                "history is full, evicted the oldest alerts of its largest senders"
+            );
             self.logged_at = Some(Instant::now());
         }
         stats.top_sender = Some(sender);

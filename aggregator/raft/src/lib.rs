@@ -22,7 +22,6 @@ pub mod testing;
 mod tests;
 mod transport;
 
-pub use service::ReadHistory;
 pub use clock::wall_clock;
 pub use cluster::config::{ClusterConfig, ClusterConfigError, SnapshotTriggers};
 pub use cluster::status::{ClusterStatus, Leadership, MemberStatus, Role};
@@ -45,6 +44,7 @@ pub use protocol::types::{Member, NodeId, TypeConfig, check_address};
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
+pub use service::ReadHistory;
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
 use tiercel_history::History;
 use tiercel_raft::{JoinToken, LogOwner, NodeId};
+use tiercel_state::UnixMillis;
 use tiercel_tls::Credentials;
 
 /// Node ID of a single node without `node.id`.
@@ -21,9 +22,9 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
     tiercel_raft::owner_of(&config.data_dir).context("failed to open data_dir")
 }
 
-/// Keeps the history of a previous cluster and prepares it for a new log.
-pub fn continue_history(config: &Config) -> anyhow::Result<()> {
-    History::prepare_for_new_log(&config.data_dir, config.retention).context("failed to open history")
+/// Keeps the history of a previous cluster and prepares it for a new log whose clock begins at `now`.
+pub fn continue_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
+    History::prepare_for_new_log(&config.data_dir, config.retention, now).context("failed to open history")
 }
 
 /// Identity of this node in its cluster.
@@ -39,7 +40,7 @@ pub(super) struct NodeIdentity {
 pub(super) async fn identify(config: &Config, credentials: &Credentials) -> anyhow::Result<NodeIdentity> {
     let owner = find_owner(config)?;
     if owner.is_none() {
-        continue_history(config)?;
+        continue_history(config, tiercel_raft::wall_clock())?;
     }
     if let Some(LogOwner { node: Some(node), has_joined, .. }) = owner {
         // `recover` and `restore` write a new log, also on a node that is no founder.

@@ -86,7 +86,7 @@ fn raise_open_files_limit() {
 pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<NodeId> {
     anyhow::ensure!(config.node_id.is_none(), "a node that joins receives its ID from the cluster; remove `node.id`");
     if find_owner(config)?.is_none() {
-        continue_history(config)?;
+        continue_history(config, tiercel_raft::wall_clock())?;
     }
     let credentials = load_credentials(&config.tls)?;
     runtime("join", 1)?.block_on(join(config, &credentials, token_file))

@@ -12,7 +12,11 @@ use tiercel_state::{Author, AuthorKind, PendingPolicy};
 
 /// Creates a new cluster from a backup in the configured data directory. Also returns the number of alerts in its history, if
 /// the directory of the backup has one.
-pub(super) fn restore(config: &Config, backup: &Path, pending: PendingPolicy) -> anyhow::Result<(RestoreSummary, Option<u64>)> {
+pub(super) fn restore(
+    config: &Config,
+    backup: &Path,
+    pending: PendingPolicy,
+) -> anyhow::Result<(RestoreSummary, Option<u64>)> {
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
@@ -20,7 +24,7 @@ pub(super) fn restore(config: &Config, backup: &Path, pending: PendingPolicy) ->
     let backups = backup.parent().filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
     let alerts = backups.map(|backups| History::restore(backups, &config.data_dir, config.retention)).transpose();
     let alerts = alerts.context("restored the state, but not the history; empty data_dir before you try again")?;
-    continue_history(config)?;
+    continue_history(config, summary.now)?;
     Ok((summary, alerts))
 }
 
@@ -42,7 +46,7 @@ pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<Restor
     history.close();
     let summary = recovered.context("failed to recover")?;
     drop(history);
-    continue_history(config)?;
+    continue_history(config, summary.now)?;
     Ok(summary)
 }
 

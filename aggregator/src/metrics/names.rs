@@ -259,8 +259,10 @@ pub(super) const DISK_FREE: Family = gauge("tiercel_aggregator_disk_free_bytes",
 pub(super) const DISK_TOTAL: Family = gauge("tiercel_aggregator_disk_size_bytes", "Size of the disk of data_dir.");
 pub(super) const HISTORY_ALERTS: Family = gauge("tiercel_aggregator_history_alerts", "Alerts in the history.");
 pub(super) const HISTORY_BYTES: Family = gauge("tiercel_aggregator_history_bytes", "Size of the files of the history.");
-pub(super) const HISTORY_MISSING: Family =
-    gauge("tiercel_aggregator_history_missing_alerts", "Alerts that the history lacks, and copies if a member has them.");
+pub(super) const HISTORY_MISSING: Family = gauge(
+    "tiercel_aggregator_history_missing_alerts",
+    "Alerts that the history lacks, and copies if a member has them.",
+);
 pub(super) const HISTORY_QUEUED: Family =
     gauge("tiercel_aggregator_history_queued_alerts", "Alerts waiting for the history writer.");
 pub(super) const HISTORY_DROPPED: Family = counter(

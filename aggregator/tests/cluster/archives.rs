@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tiercel_history::Query;
 use tiercel_notify::{Archive, DeliveryError, Receiver, Receivers, RejectedAlert};
+use tiercel_raft::{Operation, SnapshotTriggers};
 use tiercel_state::ArchiveAlert;
 
 use crate::agent::{Agent, Answer};
@@ -125,5 +127,64 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         let stored = archive.stored();
         assert_eq!(stored.len(), 40);
         assert!(stored.values().filter(|times| **times > 1).count() <= 10, "only one batch is repeated: {stored:?}");
+    });
+}
+
+/// The log keeps nothing after a snapshot, so each new member has only what it copies from the others.
+#[test]
+fn all_members_are_replaced_under_load_while_the_archive_is_down() {
+    run(async {
+        let mut bench = Bench::new(3).with_triggers(SnapshotTriggers { entries: 10, bytes: u64::MAX, bytes_kept: 0 });
+        let archive = TestArchive::default();
+        for id in bench.ids() {
+            bench.start_with(id, archive.receivers()).await;
+        }
+        let (mut members, mut acked) = (vec![1, 2, 3], 0);
+        let stats = |bench: &Bench, id| bench.node(id).history.as_ref().unwrap().stats();
+        for _ in 0..3 {
+            let (leader, old) = (bench.settle().await, members.remove(0));
+            let mut agent = Agent::connect(&bench, members[0], "web-1").await.unwrap();
+            let mut send = async |batches| {
+                for _ in 0..batches {
+                    // While there is no leader, the agent is told to send again.
+                    while agent.send(acked + 1, &["shell"; 20]).await != Answer::Ack(acked + 20) {
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                    acked += 20;
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            };
+            send(35).await;
+            assert!(bench.node(leader).cluster.status().snapshot_index.is_some());
+            bench.kill(old);
+            let replace = async {
+                bench.leader().await;
+                let new = bench.add_with(members[0], archive.receivers()).await;
+                bench.operate(members[0], Operation::Replace { old, new, force: false }).await;
+                new
+            };
+            let (new, ()) = tokio::join!(replace, send(20));
+            members.push(new);
+            wait_until("the copy", || (stats(&bench, new).totals.records == acked).then_some(())).await;
+            assert!(stats(&bench, new).dropped_records > 0, "the log still had all alerts");
+        }
+        archive.set(Behaviour::Store);
+        let leader = bench.leader().await;
+        let progress = || bench.node(leader).cluster.read(|state| state.archives().get("audit").copied());
+        wait_until("the archive", || progress().filter(|progress| progress.archived == acked)).await;
+        let stored = archive.stored();
+        assert!(stored.len() as u64 == acked && stored.values().all(|count| *count == 1));
+        for id in members {
+            let history = bench.node(id).history.as_ref().unwrap().backend();
+            let (mut query, mut found) = (Query { limit: 500, ..Query::default() }, Vec::new());
+            while found.is_empty() || query.cursor.is_some() {
+                let page = history.query(&query).unwrap();
+                assert_eq!(page.missing, None);
+                found.extend(page.alerts.iter().map(|alert| alert.alert_id.to_string()));
+                query.cursor = page.next_cursor;
+            }
+            found.sort();
+            assert!(found.iter().eq(stored.keys()), "node {id} has {} of {acked} alerts", found.len());
+        }
     });
 }

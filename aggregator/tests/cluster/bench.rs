@@ -230,6 +230,10 @@ impl Bench {
 
     /// Adds a learner through a running node: creates a join token, joins with it and starts the new node.
     pub(crate) async fn add(&mut self, through: NodeId) -> NodeId {
+        self.add_with(through, Receivers::default()).await
+    }
+
+    pub(crate) async fn add_with(&mut self, through: NodeId, receivers: Receivers) -> NodeId {
         let expected = self.members.keys().last().unwrap() + 1;
         let name = format!("aggregator-{expected}");
         let member = new_member();
@@ -241,7 +245,7 @@ impl Bench {
             tiercel_raft::join(&self.data(expected), &token, &self.credentials(Role::Aggregator, &name)).await.unwrap();
         self.members.insert(node, member);
         self.joined.insert(node);
-        self.start(node).await;
+        self.start_with(node, receivers).await;
         node
     }
 

@@ -1,6 +1,6 @@
 //! Random faults, several of which can be active at the same time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -26,7 +26,13 @@ impl Simulation {
     pub(super) async fn meddle(&mut self) -> &'static str {
         let random = &mut rand::rng();
         tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
-        let fault = match random.random_range(0..20) {
+        let fault = match random.random_range(0..23) {
+            20 => self.meddle_with_history().await,
+            21..23 => {
+                let is_down = random.random();
+                self.setup.archive.mode.set(if is_down { Behaviour::Down } else { Behaviour::Well });
+                if is_down { "archive" } else { "repaired archive" }
+            }
             0..6 => self.meddle_with_power().await,
             6..12 => self.meddle_with_lan(),
             12..16 => {
@@ -65,6 +71,21 @@ impl Simulation {
         }
         self.power_on().await;
         "repaired power"
+    }
+
+    /// Only if the other nodes have all its alerts: nothing survives the loss of its last copy.
+    async fn meddle_with_history(&mut self) -> &'static str {
+        let at = rand::rng().random_range(0..self.nodes.len());
+        self.nodes[at].cut_power(&self.setup).await;
+        let mut histories: Vec<_> = self.nodes.iter().filter_map(|node| node.history.clone()).collect();
+        let history = histories.remove(at);
+        let elsewhere: BTreeSet<_> = histories.iter().filter_map(|history| history.alerts()).flatten().collect();
+        if !history.alerts().is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert))) {
+            return "power cut";
+        }
+        history.damage();
+        self.power_on().await;
+        "damaged history"
     }
 
     /// Starts all nodes without power, and restarts those that have failed.

@@ -37,6 +37,7 @@ pub(super) struct Host {
     pub(super) raft: Raft,
     pub(super) cluster: Cluster,
     pub(super) submitter: AlertSubmitter,
+    pub(super) history: Arc<tiercel_history::History>,
     /// Held while a batch is forwarded to the leader.
     pub(super) handing_over: Arc<tokio::sync::Mutex<()>>,
     /// Cancelled when the node loses power.

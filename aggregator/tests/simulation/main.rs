@@ -11,6 +11,7 @@ mod agent;
 #[path = "../../raft/src/tests/disk.rs"]
 mod disk;
 mod faults;
+mod history;
 mod invariant_checker;
 mod lan;
 mod node;
@@ -128,6 +129,7 @@ impl Simulation {
             parser: Arc::new(Parser::new(route())),
             credentials: credentials(),
             receivers: receivers.into(),
+            archive: history::SimulatedArchive::default(),
         };
         let mut simulation = Self { setup, nodes: ids.map(Node::new).collect(), counts: Vec::new() };
         simulation.power_on().await;
@@ -161,7 +163,7 @@ impl Simulation {
         self.counts.iter().map(|counts| of(counts).load(Ordering::Relaxed)).sum()
     }
 
-    /// Describes the remaining work: alerts in spools, entries to apply, or pending notifications.
+    /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive, or pending notifications.
     fn unfinished(&self) -> Option<String> {
         let waiting = self.sum(|counts| &counts.waiting);
         if waiting > 0 {
@@ -170,6 +172,15 @@ impl Simulation {
         let applied = |node: &Node| node.cluster().map(|cluster| cluster.status().applied_index);
         if self.nodes.iter().any(|node| applied(node) != applied(&self.nodes[0])) {
             return Some(format!("applied indexes differ: {:?}", self.nodes.iter().map(applied).collect::<Vec<_>>()));
+        }
+        let accepted = self.nodes[0].cluster().unwrap().counters().accepted;
+        let stored = |node: &Node| node.history.as_ref().map(|it| it.history.stats().totals.records);
+        if let Some(node) = self.nodes.iter().find(|node| stored(node) != Some(accepted)) {
+            return Some(format!("the history of node {} has {:?} of {accepted} alerts", node.id, stored(node)));
+        }
+        let archived = self.setup.archive.stored.lock().unwrap().len() as u64;
+        if archived != accepted {
+            return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
         let pending = self.nodes[0].cluster().unwrap().read(|state| state.outbox_len());
         (pending > 0).then(|| format!("{pending} messages are pending"))
@@ -201,6 +212,17 @@ impl Simulation {
             return checker.summary();
         }
         checker.compare_alerts();
+        let archived = Vec::from_iter(self.setup.archive.stored.lock().unwrap().clone());
+        for node in &self.nodes {
+            let mut alerts = node.history.as_ref().and_then(|history| history.alerts()).unwrap_or_default();
+            alerts.sort();
+            let health = node.cluster().unwrap().components().all();
+            let fault = health.iter().find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
+            if alerts != archived || fault.is_some() {
+                checker
+                    .report_violation(format!("the history of node {} differs from the archive: {fault:?}", node.id));
+            }
+        }
         let receivers =
             self.setup.receivers.iter().filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
         checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
@@ -236,6 +258,7 @@ async fn live(seed: u64) -> (Summary, Faults) {
     simulation.setup.lan.cut([]);
     simulation.setup.lan.set_quality(0, 2);
     simulation.setup.receivers.values().for_each(|(mode, _)| mode.set(receiver::Behaviour::Well));
+    simulation.setup.archive.mode.set(receiver::Behaviour::Well);
     simulation.power_on().await;
     simulation.calm_down().await;
     tiercel_interpose::set_wall_clock_ahead(LAST_GROUPS);

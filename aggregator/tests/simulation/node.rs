@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Arbiter;
+use futures::FutureExt as _;
 use rand::Rng as _;
 use tempfile::TempDir;
+use tiercel_aggregator::dispatch::archives;
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_notify::{DeliveryGuarantee, Receivers};
@@ -19,6 +21,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::disk::Disk;
+use super::history::{DrivenHistory, Others, SimulatedArchive};
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan, Run, Wire};
 use super::receiver::{ResponseMode, SimulatedReceiver};
@@ -47,6 +50,7 @@ pub(super) struct SharedSetup {
     pub(super) credentials: Credentials,
     /// Response mode and delivery guarantee of each receiver, by name.
     pub(super) receivers: BTreeMap<&'static str, (ResponseMode, DeliveryGuarantee)>,
+    pub(super) archive: SimulatedArchive,
 }
 
 /// One node, with or without power.
@@ -54,6 +58,8 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     disk: Disk,
     snapshots: TempDir,
+    /// Of the current or the last run.
+    pub(super) history: Option<Arc<DrivenHistory>>,
     runs: u64,
     /// Cluster handle and power of the current run; `None` without power.
     running: Option<(Cluster, CancellationToken)>,
@@ -67,6 +73,7 @@ impl Node {
             id,
             disk: Disk::default(),
             snapshots: tempfile::tempdir().unwrap(),
+            history: None,
             runs: 0,
             running: None,
             submitters: Vec::new(),
@@ -95,7 +102,11 @@ impl Node {
         };
         let log = DrivenLog::open(&self.disk, run);
         let snapshots = SnapshotFolder::open(self.snapshots.path()).unwrap();
-        let machine = StateMachine::open(snapshots, Arc::new(setup.checker.clone())).unwrap();
+        let power = CancellationToken::new();
+        let sink = DrivenHistory::open(self.history.as_deref(), &setup.checker, &power);
+        self.history = Some(sink.clone());
+        let history = sink.history.clone();
+        let machine = StateMachine::open(snapshots, sink).unwrap();
         let local_node = LocalNode { node: self.id, disk: log.store.disk(), state: machine.shared() };
         let peers = Peers::new(local_node, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
@@ -105,7 +116,6 @@ impl Node {
         let known = watch::channel(true).1;
         let (cluster, _) = Cluster::new(&config, &setup.credentials, raft.clone(), store, peers, known);
 
-        let power = CancellationToken::new();
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig { policy: POLICY, receivers, ..route().into() });
         let submitter = ingest::start_in(&Arbiter::current(), cluster.clone(), Parser::new(config.clone()), None);
@@ -115,9 +125,15 @@ impl Node {
             raft: raft.clone(),
             cluster: cluster.clone(),
             submitter,
+            history: history.clone(),
             handing_over: Arc::default(),
             power: power.clone(),
         });
+        let nodes = setup.members.keys().copied().filter(|node| *node != self.id).collect();
+        let replica = history.replica(Others { lan: setup.lan.clone(), run, nodes });
+        tiercel_aggregator::history::start(cluster.clone(), replica.clone(), Duration::from_secs(5), power.clone());
+        let (archives, power_off) = (archives::start(cluster.clone(), replica, config.clone()), power.clone());
+        actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
         tiercel_aggregator::dispatch::start(cluster.clone(), config);
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
         actix::spawn(ask(cluster.clone(), setup.checker.clone(), run, power.clone()));
@@ -127,6 +143,7 @@ impl Node {
 
     fn receivers(&self, setup: &SharedSetup, power: &CancellationToken) -> Receivers {
         let mut receivers = Receivers::default();
+        receivers.insert_archive("archive".to_owned(), Arc::new(setup.archive.clone()));
         for (name, (mode, delivery)) in &setup.receivers {
             let receiver = SimulatedReceiver {
                 mode: mode.clone(),

@@ -108,7 +108,7 @@ pub struct SearchField {
     reference: FieldRef,
     name: String,
     text: Option<Regex>,
-    longest_word: Option<Regex>,
+    words: Vec<Regex>,
 }
 
 impl SearchField {
@@ -138,9 +138,9 @@ impl SearchField {
         self.text.as_ref()
     }
 
-    /// If that text has one of [`WORD_SEPARATORS`]: a pattern for its longest part without any.
-    pub fn longest_word(&self) -> Option<&Regex> {
-        self.longest_word.as_ref()
+    /// If that text has one of [`WORD_SEPARATORS`]: patterns for its longest parts without any.
+    pub fn words(&self) -> &[Regex] {
+        &self.words
     }
 
     /// Whether a matcher tests it. Labels are only those of [`label::COMMON`] and output fields, and can match if missing.
@@ -308,13 +308,16 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         ) => name.to_string(),
         _ => reference.to_string(),
     };
-    let pattern = |text: Option<&str>| {
-        let text = text.filter(|_| reference.id == FieldId::AlertContains);
-        let pattern = text.map(|text| Regex::new(&format!("(?i){}", regex::escape(text))));
-        pattern.transpose().map_err(|error| ParseError { offset: 0, message: error.to_string() })
+    let pattern = |text: &str| {
+        let pattern = Regex::new(&format!("(?i){}", regex::escape(text)));
+        pattern.map_err(|error| ParseError { offset: 0, message: error.to_string() })
     };
-    let word = name.split(WORD_SEPARATORS).max_by_key(|word| word.len()).filter(|word| *word != name);
-    Ok(SearchField { text: pattern(Some(&name))?, longest_word: pattern(word)?, reference, name })
+    let text = Some(&*name).filter(|_| reference.id == FieldId::AlertContains);
+    let mut words: Vec<_> =
+        text.iter().flat_map(|text| text.split(WORD_SEPARATORS)).filter(|word| *word != name).collect();
+    words.sort_by_key(|word| std::cmp::Reverse(word.len()));
+    let words = words.into_iter().take(3).map(pattern).collect::<Result<_, _>>()?;
+    Ok(SearchField { text: text.map(pattern).transpose()?, words, reference, name })
 }
 
 struct Values<'f, 'v> {

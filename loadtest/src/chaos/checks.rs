@@ -22,6 +22,8 @@ pub(super) struct Evidence {
     pub(super) members: Vec<Member>,
     /// Requests to the receiver, in order.
     pub(super) arrivals: Vec<Arrival>,
+    /// IDs of the alerts in the archive.
+    pub(super) archived: BTreeSet<String>,
 }
 
 /// State of a member.
@@ -78,6 +80,8 @@ impl Evidence {
         for member in &self.members {
             self.check_member(member, &mut note);
         }
+        let unarchived = self.ids(|agent| agent.acked).difference(&self.archived).count() as u64;
+        note(unarchived, "acked alerts missing in the archive".to_owned());
         self.check_replicas(&mut note);
         self.check_notifications(&mut note);
         self.check_claims(&mut note);
@@ -300,7 +304,14 @@ mod tests {
         };
         let copy = Counters { acked: 0, ..agent.clone() };
         let observations = Observations { reads: 5, writes: 1, contradictions: Vec::new() };
-        Evidence { agents: vec![agent], copy, observations, members: vec![member("one"), member("two")], arrivals }
+        let members = vec![member("one"), member("two")];
+        let archived = members[0].ids().into_keys().map(str::to_owned).collect();
+        Evidence { agents: vec![agent], copy, observations, members, arrivals, archived }
+    }
+
+    #[test]
+    fn alert_that_is_not_archived_is_found() {
+        check("missing in the archive", |evidence| drop(evidence.archived.pop_first()));
     }
 
     /// Changes consistent evidence and expects a failed check.

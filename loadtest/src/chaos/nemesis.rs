@@ -93,6 +93,7 @@ impl Nemesis<'_> {
             }
             Fault::Damage(disk_fault, file) => self.damage(follower, disk_fault, file),
             Fault::WrongState => self.corrupt_state(follower),
+            Fault::DamagedHistory => self.damage_history(leader),
             Fault::WrongClock(seconds) => self.change_clock(follower, seconds),
             Fault::Replace(target) => {
                 self.permanent_fault = PermanentFault::MembershipChange;
@@ -192,6 +193,19 @@ impl Nemesis<'_> {
             self.replace(member)?;
         }
         Ok(true)
+    }
+
+    /// After a snapshot, the log does not bring the alerts back.
+    fn damage_history(&mut self, member: usize) -> anyhow::Result<()> {
+        self.stop_with_snapshot(member)?;
+        for file in std::fs::read_dir(self.cluster.node(member).data().join("history"))? {
+            let path = file?.path();
+            let mut bytes = std::fs::read(&path)?;
+            let at = self.random.random_range(0..=bytes.len());
+            bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 0x55);
+            std::fs::write(&path, bytes)?;
+        }
+        Ok(())
     }
 
     /// Makes a member write a snapshot, then kills it; returns the file.

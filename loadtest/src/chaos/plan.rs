@@ -45,6 +45,8 @@ pub(super) enum Fault {
     WrongClock(i64),
     /// A healthy member is replaced with a new node.
     Replace(Target),
+    /// The leader restarts with a damaged history, which it must copy from the others.
+    DamagedHistory,
     /// Leadership is transferred.
     Transfer,
 }
@@ -99,7 +101,7 @@ use DiskFault::{FlippedBit, Truncated};
 use Target::{Follower, Leader};
 
 /// Faults without requirements.
-const OF_PROCESSES: [Fault; 13] = [
+const OF_PROCESSES: [Fault; 14] = [
     Fault::Kill(Leader),
     Fault::Replace(Leader),
     Fault::Pause(Leader),
@@ -113,6 +115,7 @@ const OF_PROCESSES: [Fault; 13] = [
     Fault::Replace(Follower),
     Fault::Damage(Truncated, Log),
     Fault::WrongState,
+    Fault::DamagedHistory,
 ];
 
 /// Faults that need a virtual network and a small disk.
@@ -175,6 +178,7 @@ impl fmt::Display for Fault {
             Self::WrongState => write!(formatter, "corrupt state in a follower"),
             Self::WrongClock(seconds) => write!(formatter, "clock skew {seconds:+} s"),
             Self::Replace(target) => write!(formatter, "{target} replaced"),
+            Self::DamagedHistory => write!(formatter, "damaged history of the leader"),
             Self::Transfer => write!(formatter, "leadership transfer"),
         }
     }
@@ -226,8 +230,8 @@ mod tests {
 
     #[test]
     fn consecutive_seeds_cover_every_fault() {
-        let firsts: Vec<Fault> = (40..64).flat_map(|seed| draw(seed, Duration::ZERO, ALL)).map(|it| it.fault).collect();
-        assert_eq!(firsts.len(), 24);
+        let firsts: Vec<Fault> = (40..65).flat_map(|seed| draw(seed, Duration::ZERO, ALL)).map(|it| it.fault).collect();
+        assert_eq!(firsts.len(), 25);
         assert!(all().all(|fault| firsts.contains(&fault)), "{firsts:?}");
     }
 }

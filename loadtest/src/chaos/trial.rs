@@ -1,6 +1,7 @@
 //! Run of one seed: starts cluster and agents, injects faults, waits until all notifications are delivered, and
 //! collects the evidence.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
@@ -25,6 +26,9 @@ pub(super) const MEMBERS: u8 = 3;
 
 /// Rate limit per rule and minute, low enough that every run also has summaries.
 const RATE_LIMIT: u32 = 20;
+
+/// File to which the leader archives all alerts.
+const ARCHIVE: &str = "archive.ndjson";
 
 /// Size of the small disk: several times what a run writes.
 const DISK_BYTES: u64 = 192 << 20;
@@ -128,11 +132,24 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
             break collected;
         }
     };
-    let evidence = Evidence { agents, copy, observations, members, arrivals };
+    let mut archived = BTreeSet::new();
+    let is_archived = || {
+        archived = read_archive(&setting.directory.join(ARCHIVE));
+        (archived.len() >= members[0].alerts.len()).then_some(())
+    };
+    // The checks report what is missing.
+    drop(wait_for("the archive", RECOVERY_LIMIT, is_archived));
+    let evidence = Evidence { agents, copy, observations, members, arrivals, archived };
     findings.extend(evidence.findings());
     let written = serde_json::to_vec(&evidence).context("failed to write the evidence")?;
     std::fs::write(setting.directory.join("evidence.json"), written).context("failed to write the evidence")?;
     Ok(Outcome { seed, counts: evidence.counts(), findings, faults, recovery, delivered_after })
+}
+
+/// Returns the IDs of the alerts. A leader that is killed can leave half a line, which the next one repeats.
+fn read_archive(path: &Path) -> BTreeSet<String> {
+    let id = |line: &str| Some(line.parse::<Value>().ok()?["tiercel"]["alert_id"].as_str()?.to_owned());
+    std::fs::read_to_string(path).unwrap_or_default().lines().filter_map(id).collect()
 }
 
 fn start_cluster(
@@ -143,9 +160,10 @@ fn start_cluster(
 ) -> anyhow::Result<Cluster> {
     let setup = ClusterSetup { members: MEMBERS.into(), webhook: receiver.url(), rate_per_minute: RATE_LIMIT };
     let timeout = format!("{}ms", RESPONSE_TIMEOUT.as_millis());
+    let archive = json!({ "name": "archive", "file": { "path": setting.directory.join(ARCHIVE) } });
     let settings = json!({
         "rate_limit": { "per_minute": RATE_LIMIT, "burst": RATE_LIMIT, "summary_interval": "2s" },
-        "receivers": [{ "name": "hook", "webhook": { "url": receiver.url(), "timeout": timeout } }],
+        "receivers": [{ "name": "hook", "webhook": { "url": receiver.url(), "timeout": timeout } }, archive],
         // Prevents alerts about agents that go offline.
         "agents": { "offline_after": "1h" },
         "cluster": { "checksum_interval": "1s" },
@@ -232,9 +250,8 @@ fn wait_for_delivery(cluster: &Cluster, alerts: u64, limit: Duration) -> anyhow:
         counters["accepted"].as_u64() >= Some(alerts)
             && counters["notifications"]["pending"] == 0
             && routed("rate_limited") + routed("outbox_full") == routed("summarised")
-            && cluster
-                .get(member, "/api/v1/status")
-                .is_ok_and(|status| status["history"]["alerts"] == counters["accepted"])
+            // Reading the alerts finds damage that the member has not noticed yet.
+            && cluster.history(member).is_ok_and(|alerts| alerts.len() == counters["accepted"])
     };
     wait_for("all notifications to be delivered", limit, || (0..cluster.len()).all(is_complete).then_some(()))?;
     let is_same = || {

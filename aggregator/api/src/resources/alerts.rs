@@ -41,7 +41,9 @@ pub(crate) async fn find(
         Ok::<_, ApiError>(found.pop().ok_or_else(|| api.backend.missing(&Query::default())))
     };
     web::block(find).await.map_err(|_| STOPPING)??.map_err(|missing| match missing {
-        Some(missing) => ApiError::NotFound { message: format!("no alert {id}, but {missing}"), hint: "ask another member" },
+        Some(missing) => {
+            ApiError::NotFound { message: format!("no alert {id}, but {missing}"), hint: "ask another member" }
+        }
         None => ApiError::NotFound { message: format!("no alert {id} in the history of this node"), hint },
     })
 }

@@ -51,5 +51,7 @@ fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> St
     let head = cursor(&page.head);
     let alerts = alerts.join(",");
     let (warnings, missing) = (json!(warnings), json!(page.missing));
-    format!("{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings},\"missing\":{missing}}}")
+    format!(
+        "{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings},\"missing\":{missing}}}"
+    )
 }

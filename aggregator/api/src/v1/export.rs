@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tiercel_history::{HistoryError, HistoryAlert, Query};
+use tiercel_history::{HistoryAlert, HistoryError, Query};
 use tiercel_raft::wall_clock;
 
 use crate::auth::{self, Principal};

@@ -123,7 +123,8 @@ impl ColumnsBuilder {
                 let Some(before) = memchr(b'=', rest).and_then(|at| rest.split_off(..=at)) else { break };
                 bytes.extend_from_slice(before);
                 let found = self.last_fields.iter().filter(|(index, text)| {
-                    is_end(rest.get(text.len())) && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
+                    is_end(rest.get(text.len()))
+                        && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
                 });
                 if let Some((index, text)) = found.max_by_key(|(_, text)| text.len()) {
                     bytes.extend([FIELD, 0x80 | (index >> 6) as u8, 0x80 | (index & 0x3f) as u8]);
@@ -274,9 +275,8 @@ impl<'a> Cells<'a> {
     }
 }
 
-/// Returns the message of an alert, with the values of its fields.
-pub(super) fn message(columns: &[Cells<'_>], row: usize) -> String {
-    let mut message = Vec::with_capacity(512);
+/// Appends the message of an alert, with the values of its fields.
+fn put_message(message: &mut Vec<u8>, columns: &[Cells<'_>], row: usize) {
     let mut rest = columns[Property::Output as usize].get(row).get(1..).unwrap_or_default();
     while let Some((text, [_, high, low, later @ ..])) = memchr(FIELD, rest).map(|at| rest.split_at(at)) {
         let field = columns.get(usize::from(high & 0x3f) << 6 | usize::from(low & 0x3f));
@@ -285,6 +285,11 @@ pub(super) fn message(columns: &[Cells<'_>], row: usize) -> String {
         rest = later;
     }
     message.extend_from_slice(rest);
+}
+
+pub(super) fn message(columns: &[Cells<'_>], row: usize) -> String {
+    let mut message = Vec::with_capacity(512);
+    put_message(&mut message, columns, row);
     String::from_utf8(message).unwrap_or_default()
 }
 
@@ -336,28 +341,52 @@ impl Part {
                 if field.is_label() { self.column(field.name()) } else { self.values_of(field.name(), findings) };
             return Column { values: values.into_iter().map(|value| field.convert(value)).collect(), numbers };
         };
-        let mut is_found = self.find(field.longest_word().unwrap_or(text));
-        // Only a text of several words can reach across a reference in the message.
-        if field.longest_word().is_some() && is_found.contains(&true) {
-            let (is_in_value, columns) = (self.find(text), self.cells());
-            for (row, is_found) in is_found.iter_mut().enumerate().filter(|(row, it)| **it && !is_in_value[*row]) {
-                *is_found = text.is_match(message(&columns, row).as_bytes());
+        let numbers = self.find_text(text, field.words()).into_iter().map(u32::from).collect();
+        Column { values: vec![None, Some(Value::Bool(true))], numbers }
+    }
+
+    /// Returns for each row whether it contains the text. Only a text of several words can reach across a reference in the
+    /// message, and only in rows that contain each of them.
+    fn find_text(&self, text: &Regex, words: &[Regex]) -> Vec<bool> {
+        let mut rows: Vec<usize> = (0..self.keys.len()).collect();
+        for word in words {
+            let has_word = self.find_in_values(word);
+            rows.retain(|row| has_word[*row]);
+            if rows.is_empty() {
+                return vec![false; self.keys.len()];
             }
         }
-        Column { values: vec![None, Some(Value::Bool(true))], numbers: is_found.into_iter().map(u32::from).collect() }
+        let mut is_found = self.find_in_values(text);
+        rows.retain(|row| !words.is_empty() && !is_found[*row]);
+        let (columns, mut message) = (if rows.is_empty() { Vec::new() } else { self.cells() }, Vec::new());
+        for row in rows {
+            message.clear();
+            put_message(&mut message, &columns, row);
+            is_found[row] = text.is_match(&message);
+        }
+        is_found
     }
 
     /// Returns for each row whether one of its searchable values contains the text.
-    fn find(&self, text: &Regex) -> Vec<bool> {
+    fn find_in_values(&self, text: &Regex) -> Vec<bool> {
         let mut rows = vec![false; self.keys.len()];
         for (_, bytes) in &self.columns[Property::Output as usize..] {
-            // Most texts are rare, and a column without the text need not be decoded.
-            if !text.is_match(bytes.get(2 * rows.len()..).unwrap_or_default()) {
+            // Searching all values at once takes less time than searching each, and most columns do not have the text.
+            let values = bytes.get(2 * rows.len()..).unwrap_or_default();
+            let mut next = text.shortest_match(values);
+            if next.is_none() {
                 continue;
             }
-            let cells = Cells::new(bytes, rows.len());
-            let is_found: Vec<bool> = cells.values.iter().map(|value| text.is_match(value)).collect();
-            rows.iter_mut().enumerate().for_each(|(row, it)| *it |= is_found[usize::from(cells.number(row))]);
+            let is_in_value = |end: usize| {
+                let is_found = next.is_some_and(|next| next <= end);
+                next = if is_found { text.shortest_match_at(values, end + 1) } else { next };
+                is_found
+            };
+            let is_found: Vec<bool> = std::iter::once(false).chain(memchr_iter(END, values).map(is_in_value)).collect();
+            let (low, high) = bytes.split_at(rows.len().min(bytes.len()));
+            for (row, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
+                *row |= is_found.get(usize::from(u16::from_le_bytes([*low, *high]))) == Some(&true);
+            }
         }
         rows
     }

@@ -144,7 +144,8 @@ impl Block {
         let header = Header { format: FORMAT, summary, lists, columns };
         let header = postcard::to_stdvec(&header).expect("lists have a known length");
         let length = u32::try_from(header.len()).expect("a block has a few megabytes");
-        let bytes = [&MAGIC[..], &length.to_le_bytes(), &crc32fast::hash(&header).to_le_bytes(), &header, &sections].concat();
+        let bytes =
+            [&MAGIC[..], &length.to_le_bytes(), &crc32fast::hash(&header).to_le_bytes(), &header, &sections].concat();
         Self::at(summary, bytes.len() as u64, Location::Memory(bytes.into()))
     }
 
@@ -269,7 +270,8 @@ impl Reader {
         let header = checked(source.read(begin.len(), length as usize)?, u32::from_le_bytes(checksum))?;
         let (format, _) = postcard::take_from_bytes::<u32>(&header).map_err(invalid)?;
         if format != FORMAT {
-            let text = format!("it has format {format}, but this release reads format {FORMAT}; install a newer release");
+            let text =
+                format!("it has format {format}, but this release reads format {FORMAT}; install a newer release");
             return Err(io::Error::other(text));
         }
         let start = begin.len() + header.len();
@@ -319,7 +321,12 @@ impl Reader {
         let (senders, usage): (Vec<Sender>, Vec<(usize, Priority, u64)>) =
             postcard::from_bytes(&self.section(self.header.lists[1])?).map_err(invalid)?;
         let entry = |(cursor, (sender, priority, size)): (_, (usize, _, _))| {
-            Ok(Entry { cursor, sender: senders.get(sender).ok_or_else(|| invalid("no sender"))?.clone(), priority, size })
+            Ok(Entry {
+                cursor,
+                sender: senders.get(sender).ok_or_else(|| invalid("no sender"))?.clone(),
+                priority,
+                size,
+            })
         };
         self.cursors()?.into_iter().zip(usage).map(entry).collect()
     }
@@ -349,7 +356,8 @@ impl Reader {
         }
         let part = self.part(&[OUTPUT, "source", columns::FINGERPRINT])?;
         let columns = part.cells();
-        let mut fields: Vec<(Text, _)> = part.columns.iter().map(|(name, _)| name.as_str().into()).zip(&columns).collect();
+        let mut fields: Vec<(Text, _)> =
+            part.columns.iter().map(|(name, _)| name.as_str().into()).zip(&columns).collect();
         fields.drain(..PROPERTIES.len());
         fields.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         let details = self.section(self.header.lists[3])?;

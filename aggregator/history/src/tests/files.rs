@@ -127,9 +127,13 @@ fn histories_of_all_formats_are_read() {
             let alerts = all_alerts(&history.store);
             assert_eq!((alerts.len(), history.store.gaps()), (exported.lines().count(), vec![]));
             for (alert, line) in alerts.iter().zip(exported.lines()) {
-                let [found, expected]: [serde_json::Value; 2] = [&*alert.alert_json, line].map(|it| it.parse().unwrap());
+                let [found, expected]: [serde_json::Value; 2] =
+                    [&*alert.alert_json, line].map(|it| it.parse().unwrap());
                 found.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(value, &expected[key]));
-                assert_eq!([&expected["id"], &expected["outcome"]], [&alert.alert_id.to_string(), alert.outcome.name()]);
+                assert_eq!(
+                    [&expected["id"], &expected["outcome"]],
+                    [&alert.alert_id.to_string(), alert.outcome.name()]
+                );
             }
             assert_eq!(history.series().iter().map(|(_, count)| count.alerts).sum::<u64>(), alerts.len() as u64);
             let files = fs::read_dir(directory.path().join("history")).unwrap().count();

@@ -192,7 +192,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
     };
     let mut alerts = Vec::new();
     for _ in 0..300 {
-        let list = FieldValue::List(vec![FieldValue::Missing, FieldValue::List(vec![]), FieldValue::Text(text(2).into())]);
+        let list =
+            FieldValue::List(vec![FieldValue::Missing, FieldValue::List(vec![]), FieldValue::Text(text(2).into())]);
         let others = [FieldValue::Signed(-1), FieldValue::Unsigned(7), FieldValue::Float(0.1), FieldValue::Bool(true)];
         let values = [(); 4].map(|()| FieldValue::Text(text(3).into())).into_iter().chain(others).chain([list]);
         let names = ["rule", "\0output", "x"].map(str::to_owned).into_iter().chain(std::iter::repeat_with(|| text(2)));
@@ -211,7 +212,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
         let wanted = text(4);
         let contains = |alert: &&Alert| {
             let values = alert.fields.iter().flat_map(|(_, value)| value.texts());
-            let others = [alert.message(), &alert.rule, &alert.hostname].into_iter().chain(alert.tags.iter().map(|it| &**it));
+            let others =
+                [alert.message(), &alert.rule, &alert.hostname].into_iter().chain(alert.tags.iter().map(|it| &**it));
             values.chain(others.map(Into::into)).any(|it| it.to_lowercase().contains(&wanted.to_lowercase()))
         };
         if !wanted.is_empty() && !wanted.contains('\0') {
@@ -323,7 +325,8 @@ fn flood(directory: &Path, bytes_max: u64, sender_of: impl Fn(u64) -> (Sender, P
             let record = record(log_index, 0, log_index, "Shell", priority, &format!("host-{}", log_index % 50));
             // It shrinks to about 3,300 bytes.
             let output = (0..4_000).map(|_| char::from(random.random_range(b'!'..=b'~'))).collect();
-            let output = v1::Alert { output, priority: priority.number().into(), ..v1::Alert::default() }.encode_to_vec();
+            let output =
+                v1::Alert { output, priority: priority.number().into(), ..v1::Alert::default() }.encode_to_vec();
             Row { sender, body: [&*record.body, &output].concat().into(), ..record }
         };
         let batch: Vec<_> = (0..20).map(|_| next()).collect();
@@ -437,7 +440,8 @@ fn alerts_of_a_large_write_are_found_by_id() {
 
 #[test]
 fn later_of_two_alerts_with_the_same_id_is_found() {
-    let rows: Vec<_> = (1..).zip([1, 2, 3, 2, 3, 3]).map(|(n, id)| Row { alert_id: alert_id(0, id), ..shell(n) }).collect();
+    let rows: Vec<_> =
+        (1..).zip([1, 2, 3, 2, 3, 3]).map(|(n, id)| Row { alert_id: alert_id(0, id), ..shell(n) }).collect();
     let (_directory, store) = store_with(&rows, 4);
     let found = |n| get(&store, alert_id(0, n)).unwrap().cursor.position.log_index;
     assert_eq!((1..=3).map(found).collect::<Vec<_>>(), [1, 4, 6]);
@@ -517,7 +521,7 @@ fn snapshot_without_later_alerts_is_a_gap_at_once() {
     for _ in 0..2 {
         let missing = history.backend().query(&search("rule exists")).unwrap().missing.unwrap();
         assert_eq!(missing, "the history of this node lacks up to 300 alerts received until 1970-01-01T00:00:00.300Z");
-        writer.catch_up();
+        writer.catch_up(false);
     }
 }
 
@@ -587,7 +591,7 @@ fn history_continues_with_a_new_log_even_if_the_old_clock_was_ahead() {
     let directory = tempfile::tempdir().unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
     let appended = |log_index: u64, at: u64| {
-        History::prepare_for_new_log(directory.path(), FOREVER).unwrap();
+        History::prepare_for_new_log(directory.path(), FOREVER, UnixMillis(now)).unwrap();
         let history = History::open(directory.path(), FOREVER).unwrap();
         append(&history, [record(log_index, 0, at, "Shell", Priority::Notice, "web-1")]);
         history.close();

@@ -21,7 +21,8 @@ impl Members for Others {
     }
 
     async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
-        let mut response = crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?.to_vec();
+        let mut response =
+            crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?.to_vec();
         *response.last_mut().unwrap() ^= u8::from(self.flips_a_bit);
         Ok(response.into())
     }
@@ -47,7 +48,8 @@ fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
 /// Removes alerts as the retention does.
 fn evict((_, store): &Member, is_evicted: impl Fn(u64) -> bool) {
     flush(store);
-    let kept = store.segments.rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| !is_evicted(it.cursor.number));
+    let kept =
+        store.segments.rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| !is_evicted(it.cursor.number));
     store.segments.replace(&store.segments.list(), &kept.unwrap()).unwrap();
 }
 
@@ -98,7 +100,8 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
     for _ in 0..10 {
         let owners: Vec<u8> = (0..=30).map(|_| random.random_range(1..8)).collect();
         let has = |bit: u8, number: u64| owners[usize::try_from(number / 100).unwrap()] & bit != 0;
-        let members = [(1, 170), (2, 1_100), (4, 3_000)].map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
+        let members =
+            [(1, 170), (2, 1_100), (4, 3_000)].map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
         let replica = replica(&members[0], &[Some(&members[1]), Some(&members[2])]);
         assert_eq!(archive(&replica, 77), ((1..=3_000).collect(), None), "{owners:?}");
         assert_eq!(repair(&replica), Repair::Complete, "{owners:?}");
@@ -117,7 +120,9 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
 
     let (directory, behind) = store_with(&ten()[..5], 5);
     let behind = (directory, Arc::new(behind));
-    assert!(archive(&replica(&own, &[Some(&behind)]), 1_000).1.unwrap().ends_with("it has not applied these alerts yet"));
+    assert!(
+        archive(&replica(&own, &[Some(&behind)]), 1_000).1.unwrap().ends_with("it has not applied these alerts yet")
+    );
 
     let lost = replica(&own, &[Some(&other)]);
     assert_eq!(archive(&lost, 1_000), ((1..=10).chain(21..=3_000).collect(), None));
@@ -176,13 +181,19 @@ fn one_other_alert_is_a_difference() {
     rows[1_500].alert_id = alert_id(0, 0);
     let (directory, other) = store_with(&rows, 700);
     let difference = difference(&replica(&own, &[Some(&(directory, Arc::new(other)))])).unwrap();
-    assert!(difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "), "{difference}");
+    assert!(
+        difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "),
+        "{difference}"
+    );
 }
 
 #[test]
 fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
     // The history has 1,000 alerts, the backup had 800, and the new cluster continues with 801.
-    let later = |number| Row { cursor: ArchiveCursor { received_at: UnixMillis(5_000), ..shell(number).cursor }, ..shell(number) };
+    let later = |number| Row {
+        cursor: ArchiveCursor { received_at: UnixMillis(5_000), ..shell(number).cursor },
+        ..shell(number)
+    };
     let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
     restored.skip_to(later(800).cursor);
     assert_eq!(restored.append(&(801..=900).map(later).collect::<Vec<_>>()), 0);

@@ -226,8 +226,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: Box<SnapshotFile>) -> Result<(), StorageError> {
-        let snapshots = self.snapshots.clone();
-        let installed = on_disk(move || snapshots.install(&file)).await;
+        let (snapshots, sink) = (self.snapshots.clone(), self.sink.clone());
+        let install = move || {
+            sink.flush();
+            snapshots.install(&file)
+        };
+        let installed = on_disk(install).await;
         let (contents, file) =
             installed.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
         let applied = Applied::from(meta, contents.state);
