@@ -3,15 +3,13 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tiercel_health::{LOSS_SHOWN, State};
+use tiercel_health::{HISTORY_LACKS, HISTORY_REPLICA as COMPONENT, LOSS_SHOWN, State};
 use tiercel_history::{HistoryError, Members, Repair, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::Cluster;
 use tiercel_state::ArchiveCursor;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-
-const COMPONENT: &str = "history_replica";
 
 /// Limit for copying, so that the disks and the network remain available for the log. A full history of the default size
 /// takes about a minute.
@@ -99,10 +97,10 @@ impl<M: Members> Keeper<M> {
         self.announce(&repair);
         let (reason, mut pause) = match &repair {
             Repair::Copied { missing, bytes } => (
-                Some(format!("it lacks {missing}, and copies them from other members")),
+                Some(format!("{HISTORY_LACKS} {missing}, and copies them from other members")),
                 Duration::from_secs_f64(*bytes as f64 / COPIED_BYTES_PER_SECOND),
             ),
-            Repair::Waiting { missing, reason } => (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE),
+            Repair::Waiting { missing, reason } => (Some(format!("{HISTORY_LACKS} {missing}; {reason}")), RETRY_PAUSE),
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
         if reason.is_none() && Instant::now() >= self.check_at {

@@ -63,7 +63,7 @@ enum Command {
     /// Revoke client certificates.
     #[command(subcommand, alias = "client")]
     Clients(revocations::ClientsCommand),
-    /// List the agents and clients whose certificates were revoked.
+    /// List the agents, clients and members whose certificates were revoked.
     Revocations,
     /// Show the rules of the agents, and distribute new ones.
     #[command(subcommand, alias = "rule")]

@@ -92,7 +92,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     fleet.expect("! tiercelctl agents revoke wbe", "use --force");
     fleet.expect("tiercelctl agents revoke web --reason 'found a miner'", "revoked");
     thieves.iter().for_each(|thief| wait_for_state(thief, REFUSED));
-    wait_for_state(&node, "this token is older");
+    wait_for_state(&node, "this token is not known to be newer");
     fleet.expect("tiercelctl agents list", "stopped");
     fleet.expect(
         "tiercelctl revocations | grep ada | grep miner; tiercelctl cluster audit | grep miner",
@@ -103,7 +103,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(
         &format!("! {rejoin} --config first/agent.yaml --token {}\"", token("old.json")),
-        "this token is older",
+        "this token is not known to be newer",
     );
 
     fleet.expect("tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot", "");
@@ -135,4 +135,20 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
         fleet.expect(&format!("! {eve} --server https://{member} agents list"), "the client certificate is revoked");
     }
     fleet.expect("tiercelctl revocations", "client");
+}
+
+#[test]
+fn removed_member_is_revoked_and_cannot_ask_the_others_anything() {
+    let mut fleet = Fleet::start("revoke-member");
+    fleet.expect("! tiercelctl cluster revoke aggregator-3", "remove or replace it first");
+    fleet.cluster.node_mut(2).kill().unwrap();
+    fleet.expect("tiercelctl cluster remove aggregator-3", "removed node 3");
+    fleet.expect("! tiercelctl cluster revoke agregator-3", "use --force");
+    let ask = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
+               curl -si --http2 --cacert pki/ca.pem --cert pki/*aggregator-3.pem --key pki/*aggregator-3.key -X POST \
+               -H content-type:application/grpc https://$raft/tiercel.v1.Raft/PeerInfo | tr -d '\\r'";
+    fleet.expect(&format!("{ask} | grep grpc-message | grep -v revoked"), "grpc-message");
+    fleet.expect("tiercelctl cluster revoke aggregator-3 --reason stolen; tiercelctl revocations", "stolen");
+    fleet.expect(ask, "revoked");
+    fleet.expect("tiercelctl cluster wait", "aggregator-1, aggregator-2");
 }

@@ -122,6 +122,7 @@ fn cluster() -> Vec<Endpoint> {
         route(GET, "/counters", "Get counters", Read, status::counters),
         route(GET, "/audit", "Get audit log", Read, audit::list),
         route(GET, "/revocations", "List revocations", Read, revocations::list),
+        route(POST, "/aggregators/{name}/revoke", "Revoke member", ManageMembers, revocations::revoke_member),
         route(POST, "/clients/{name}/revoke", "Revoke client", ManageUsers, revocations::revoke_client),
         route(GET, "/config", "Get configuration", ManageConfig, config::show),
         route(POST, "/config", "Apply configuration", ManageConfig, config::apply),

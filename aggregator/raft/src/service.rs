@@ -12,8 +12,9 @@ use tiercel_proto::v1;
 use tiercel_proto::v1::raft_server::RaftServer;
 use tiercel_state::codec::Stored;
 use tiercel_state::{Author, AuthorKind};
-use tiercel_tls::{Credentials, Role, ServerTls};
+use tiercel_tls::{Credentials, Peer, Role, ServerTls};
 use tokio::net::TcpListener;
+use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{error, info};
 
@@ -51,6 +52,16 @@ impl Cluster {
         let service = RaftServer::new(Service { cluster: self.clone(), forwarding, history })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let cluster = self.clone();
+        let service = InterceptedService::new(service, move |request: Request<()>| {
+            let Peer { identity, not_before, .. } = tiercel_tls::peer(&request)?;
+            let is_revoked = cluster.read(|state| state.revocations().contains(identity, *not_before));
+            if is_revoked {
+                Err(WireError::new(ErrorCode::Forbidden, "this certificate is revoked").into())
+            } else {
+                Ok(request)
+            }
+        });
         let stop = self.inner.stop.clone();
         let server = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))

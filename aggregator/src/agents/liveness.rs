@@ -61,7 +61,7 @@ impl LivenessTracker {
     }
 
     pub(super) fn record(&mut self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
-        for HeartbeatReport { agent, ago_ms, report, is_stopping } in heartbeats {
+        for HeartbeatReport { agent, ago_ms, report, is_stopping, .. } in heartbeats {
             let at = now.checked_sub(Duration::from_millis(ago_ms)).unwrap_or(now);
             let known = self.heartbeats.entry(agent).or_default();
             if known.as_ref().is_none_or(|known| known.at <= at) {
@@ -168,7 +168,7 @@ mod tests {
 
         fn record(&mut self, second: u64, agent: &str, is_stopping: bool) {
             let report = AgentReport { events: second, ..AgentReport::default() };
-            let heartbeat = HeartbeatReport { agent: agent.into(), ago_ms: 0, report, is_stopping };
+            let heartbeat = HeartbeatReport { agent: agent.into(), ago_ms: 0, report, is_stopping, address: None };
             self.liveness.record(vec![heartbeat], self.now(second).here);
         }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,8 @@ use tiercel_alert::Text;
 use tiercel_health::{Component, State};
 use tiercel_proto::v1;
 use tiercel_state::{AgentReport, HeartbeatReport};
+
+use super::certificate_use::CertificateUses;
 
 /// Limit for agents with a pending heartbeat. Beyond it heartbeats are dropped and counted; agents send the next one in
 /// ten seconds.
@@ -42,6 +45,7 @@ struct PendingHeartbeats {
     /// When this node last reached a leader.
     reached_at: Instant,
     dropped: u64,
+    uses: CertificateUses,
 }
 
 #[derive(Debug)]
@@ -49,19 +53,22 @@ struct LastHeartbeat {
     at: Instant,
     report: AgentReport,
     is_stopping: bool,
+    address: Option<SocketAddr>,
 }
 
 impl HeartbeatBuffer {
     pub(super) fn new(now: Instant) -> Self {
-        Self(Mutex::new(PendingHeartbeats { heartbeats: BTreeMap::new(), reached_at: now, dropped: 0 }))
+        let uses = CertificateUses::default();
+        Self(Mutex::new(PendingHeartbeats { heartbeats: BTreeMap::new(), reached_at: now, dropped: 0, uses }))
     }
 
     /// Adds heartbeats. The latest one of each agent is kept.
     pub fn record(&self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         let mut pending = self.lock();
-        for HeartbeatReport { agent, ago_ms, report, is_stopping } in heartbeats {
+        for HeartbeatReport { agent, ago_ms, mut report, is_stopping, address } in heartbeats {
             let at = now.checked_sub(Duration::from_millis(ago_ms)).unwrap_or(now);
-            pending.add(agent, LastHeartbeat { at, report, is_stopping });
+            address.into_iter().for_each(|address| pending.uses.check(&agent, address, &mut report, now));
+            pending.add(agent, LastHeartbeat { at, report, is_stopping, address });
         }
     }
 
@@ -70,9 +77,9 @@ impl HeartbeatBuffer {
         let mut pending = self.lock();
         std::iter::from_fn(|| pending.heartbeats.pop_first())
             .take(count_max)
-            .map(|(agent, LastHeartbeat { at, report, is_stopping })| {
+            .map(|(agent, LastHeartbeat { at, report, is_stopping, address })| {
                 let ago = now.saturating_duration_since(at).as_millis();
-                HeartbeatReport { agent, ago_ms: u64::try_from(ago).unwrap_or(u64::MAX), report, is_stopping }
+                HeartbeatReport { agent, ago_ms: u64::try_from(ago).unwrap_or(u64::MAX), report, is_stopping, address }
             })
             .collect()
     }
@@ -160,7 +167,7 @@ mod tests {
     use super::*;
 
     fn heartbeat(agent: &str, ago_ms: u64, is_stopping: bool) -> HeartbeatReport {
-        HeartbeatReport { agent: agent.into(), ago_ms, report: AgentReport::default(), is_stopping }
+        HeartbeatReport { agent: agent.into(), ago_ms, report: AgentReport::default(), is_stopping, address: None }
     }
 
     #[test]

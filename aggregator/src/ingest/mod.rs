@@ -3,6 +3,7 @@
 mod actor;
 mod batcher;
 mod bundles;
+mod certificate_use;
 mod custom;
 mod heartbeats;
 mod memory_spool;

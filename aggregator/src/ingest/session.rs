@@ -179,8 +179,8 @@ impl Session {
     }
 
     fn record_heartbeat(&self, is_stopping: bool) {
-        let heartbeat =
-            HeartbeatReport { agent: self.node.clone(), ago_ms: 0, report: self.report.clone(), is_stopping };
+        let (agent, report, address) = (self.node.clone(), self.report.clone(), Some(self.peer.address));
+        let heartbeat = HeartbeatReport { agent, ago_ms: 0, report, is_stopping, address };
         self.submitter.heartbeats().record(vec![heartbeat], Instant::now());
     }
 

@@ -73,6 +73,12 @@ impl Agent {
         self.try_answer().await.unwrap()
     }
 
+    /// Introduces the agent as running on the machine with this boot ID.
+    pub(crate) async fn boot(&self, boot_id: &str) {
+        let hello = v1::Hello { boot_id: boot_id.to_owned(), spool_id: vec![1; 16].into(), ..v1::Hello::default() };
+        self.requests.send(v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Hello(hello)) }).await.unwrap();
+    }
+
     /// Sends a heartbeat.
     pub(crate) async fn beat(&self) {
         let heartbeat = v1::Heartbeat { capabilities: vec!["io_uring=failed".to_owned()], ..v1::Heartbeat::default() };

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tiercel_health::{HISTORY_LACKS, HISTORY_REPLICA, State};
 use tiercel_history::Query;
 use tiercel_notify::{Archive, DeliveryError, Receiver, Receivers, RejectedAlert};
 use tiercel_raft::{Operation, SnapshotTriggers};
 use tiercel_state::ArchiveAlert;
 
 use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, run, wait_until};
+use crate::bench::{Bench, ada, run, wait_until};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Behaviour {
@@ -186,5 +187,25 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             found.sort();
             assert!(found.iter().eq(stored.keys()), "node {id} has {} of {acked} alerts", found.len());
         }
+    });
+}
+
+#[test]
+fn last_member_with_the_whole_history_is_not_removed() {
+    run(async {
+        let mut bench = Bench::new(3);
+        bench.start_all().await;
+        let leader = bench.leader().await;
+        let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
+        let set = |state, reason| {
+            let others = bench.ids().into_iter().filter(|id| *id != node);
+            others.for_each(|id| bench.node(id).cluster.components().set(HISTORY_REPLICA, state, reason));
+        };
+        set(State::Degraded, HISTORY_LACKS);
+        let remove = Operation::Remove { node, force: false };
+        let error = bench.node(leader).cluster.operate(&ada(), remove.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("still copying the alert history"), "{error}");
+        set(State::Ok, "");
+        bench.operate(leader, remove).await;
     });
 }

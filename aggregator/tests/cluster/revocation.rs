@@ -53,3 +53,36 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         assert_eq!(renew(&bench, leader, "other").await, Code::Ok);
     });
 }
+
+#[test]
+fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
+    run(async {
+        let mut bench = Bench::new(3);
+        bench.has_history = true;
+        bench.start_all().await;
+        let leader = bench.node(bench.leader().await);
+        let (history, stop) = (leader.history.clone().unwrap(), tokio_util::sync::CancellationToken::new());
+        tiercel_aggregator::health::start(
+            leader.cluster.clone(),
+            history.clone(),
+            leader.submitter.parser().clone(),
+            stop.clone(),
+        );
+        let mut machines = Vec::new();
+        for follower in bench.ids().into_iter().filter(|id| *id != leader.cluster.node()) {
+            let agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
+            agent.boot(&format!("machine {follower}")).await;
+            machines.push(agent);
+        }
+        let query = tiercel_history::Query { limit: 10, ..Default::default() };
+        let is_raised = || {
+            history.backend().query(&query).unwrap().alerts.iter().any(|it| it.alert_json.contains("two machines use"))
+        };
+        for (beats, machine) in machines.iter().cycle().enumerate().take_while(|_| !is_raised()) {
+            assert!(beats < 100, "no alert");
+            machine.beat().await;
+            tokio::time::sleep(std::time::Duration::from_millis(700)).await;
+        }
+        stop.cancel();
+    });
+}

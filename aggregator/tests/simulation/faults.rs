@@ -43,7 +43,7 @@ impl Simulation {
                 self.setup.checker.log(format!("{name} is {behaviour:?}"));
                 if behaviour == Behaviour::Well { "repaired receiver" } else { "receiver" }
             }
-            16..19 => {
+            16..=18 => {
                 self.counts.choose(random).unwrap().restarts_asked.fetch_add(1, Ordering::Relaxed);
                 "killed agent"
             }

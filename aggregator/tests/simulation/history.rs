@@ -119,7 +119,7 @@ impl Members for Others {
     }
 }
 
-/// An archive that is down unless its mode is [`Behaviour::Well`]. Clones share it.
+/// An archive that is down unless its mode is well. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedArchive {
     pub(super) mode: ResponseMode,
@@ -140,7 +140,7 @@ impl Archive for SimulatedArchive {
     fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
             tokio::time::sleep(super::up_to(500)).await;
-            if self.mode.get() != Behaviour::Well {
+            if self.mode.behaviour() != Behaviour::Well {
                 let source = anyhow::anyhow!("connection refused");
                 return Err(DeliveryError::Retryable { after: None, may_have_arrived: false, source });
             }

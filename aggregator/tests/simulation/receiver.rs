@@ -46,7 +46,7 @@ impl ResponseMode {
         self.0.store(behaviour as u32, Ordering::Relaxed);
     }
 
-    fn behaviour(&self) -> Behaviour {
+    pub(super) fn behaviour(&self) -> Behaviour {
         Behaviour::ALL[self.0.load(Ordering::Relaxed) as usize]
     }
 }

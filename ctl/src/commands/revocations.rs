@@ -1,4 +1,4 @@
-//! `agents revoke`, `clients revoke` and `revocations`.
+//! `agents revoke`, `clients revoke`, `cluster revoke` and `revocations`.
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{Empty, NewRevocation, Revocation, Revocations};
@@ -38,6 +38,11 @@ pub(crate) async fn revoke_agent(client: &Client, arguments: &RevokeArguments) -
 pub(crate) async fn revoke_client(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
     let hint = "a new one is accepted if `tiercel-certs` issues it more than 5 minutes from now";
     revoke(client, "clients", arguments, hint).await
+}
+
+pub(crate) async fn revoke_member(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
+    let hint = "agents and clients still trust them as servers, and the node had a copy of all data";
+    revoke(client, "aggregators", arguments, hint).await
 }
 
 async fn revoke(client: &Client, kind: &str, arguments: &RevokeArguments, hint: &str) -> anyhow::Result<()> {

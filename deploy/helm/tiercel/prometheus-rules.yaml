@@ -168,7 +168,7 @@ groups:
         expr: increase(tiercel_aggregator_history_dropped_alerts_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Alerts are missing in the history of {{ $labels.instance }}. Other members may have them.
+          summary: Alerts did not reach the history of {{ $labels.instance }}. It copies them if another member has them.
           action: Check the log of the node for failed writes. After a long downtime of the node this is expected.
           runbook_url: docs/alerts.md#tiercelhistoryincomplete
 

@@ -59,11 +59,11 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let is_waiting = waiting.is_some() && waiting == fs::read_to_string(file).ok() && !has_certificate(&tls, name);
     let uplink = uplink.filter(|_| !is_waiting);
     let mut message = format!("joined as {name}");
-    let is_member = match uplink {
-        Some(uplink) => has_certificate(&tls, name) && !is_revoked(uplink).await,
-        None => false,
+    let is_revoked = match uplink.filter(|_| has_certificate(&tls, name)) {
+        Some(uplink) => is_revoked(uplink).await,
+        None => Some(true),
     };
-    if !is_member {
+    if is_revoked == Some(true) {
         let token = arguments.token()?;
         match (uplink::join(server, &token, name, &tls).await, uplink) {
             (Ok(aggregators), None) => write(file, &new_config(&aggregators, server, &tls), 0o644)?,
@@ -86,7 +86,13 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
             of_token.is_none_or(|ca| shares_a_ca(&own, &ca)),
             "this host belongs to another cluster; remove {file} and move agent.yaml away first"
         );
-        message = format!("{file} is still valid for {name}, so the token was not used");
+        message = match is_revoked {
+            Some(_) => format!("{file} is still valid for {name}, so the token was not used"),
+            None => format!(
+                "{file} has not expired, so the token was not used. No aggregator has said whether it is revoked; if it \
+                 is, remove the file and run this command again"
+            ),
+        };
     }
     writeln!(stdout(), "{message}")?;
     if Path::new(SYSTEMD).exists() {

@@ -24,20 +24,23 @@ pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
     Credentials::load(tls.clone(), Role::Agent).is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
 }
 
-/// Returns whether one of the aggregators says that the certificate is revoked. The stream that it opens stays empty.
-pub async fn is_revoked(config: &UplinkConfig) -> bool {
-    let Ok(credentials) = Credentials::load(config.tls.clone(), Role::Agent) else { return false };
+/// Returns whether one of the aggregators says that the certificate is revoked; `None` if none responds. The stream that it
+/// opens stays empty.
+pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
+    let credentials = Credentials::load(config.tls.clone(), Role::Agent).ok()?;
+    let mut answer = None;
     for address in &config.aggregators {
         let Ok(channel) = ClientTls::new(&credentials).connect(address, config.server_name.as_deref()).await else {
             continue;
         };
         let mut client = IngestClient::new(channel);
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await;
-        if matches!(response, Ok(Err(status)) if status.code() == REVOKED) {
-            return true;
+        match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
+            Ok(Err(status)) if status.code() == REVOKED => return Some(true),
+            Ok(Ok(_)) => answer = Some(false),
+            Ok(Err(_)) | Err(_) => {}
         }
     }
-    false
+    answer
 }
 
 /// Writes the certificates, and returns the addresses of the aggregators. `server` is the `host:port` of the API.

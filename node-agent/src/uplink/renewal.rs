@@ -9,11 +9,14 @@ use tiercel_proto::v1::RenewCertificateRequest;
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tls::{ClientTls, Credentials, TlsFiles};
 
-/// Long enough to notice and repair whatever prevents the renewal.
-const RENEW_BEFORE: Duration = Duration::from_hours(30 * 24);
+/// One day after an aggregator has issued it. So long the host can be off, or whatever prevents the renewal can last.
+const RENEW_BEFORE: Duration = Duration::from_hours(6 * 24);
 
-/// How often the expiration is checked. Also the pause after a failure.
-const CHECK_INTERVAL: Duration = Duration::from_hours(1);
+/// How often the expiration is checked. A host may be on for a short time only.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Pause after an attempt.
+const RENEWAL_PAUSE: Duration = Duration::from_mins(10);
 
 /// How long an aggregator may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,6 +37,7 @@ impl Renewal {
             let expires_soon = |it: &Credentials| it.not_after() < SystemTime::now() + RENEW_BEFORE;
             if let Some(credentials) = self.credentials.get().filter(|it| it.are_renewable() && expires_soon(it)) {
                 self.renew(credentials).await;
+                tokio::time::sleep(RENEWAL_PAUSE).await;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -8,8 +8,8 @@ use tiercel_certs::{Ca, CertsError, KeyPairFiles, Request, Validity, token_with_
 use tiercel_state::UnixMillis;
 use tiercel_tls::Role;
 
-/// Agents renew their certificate when 30 days are left. A host that was switched off for longer has to join again.
-const CERTIFICATE_DAYS: u32 = 90;
+/// Agents renew their certificate when 6 days are left. A host that was switched off for longer has to join again.
+const CERTIFICATE_DAYS: u32 = 7;
 
 #[derive(Debug)]
 pub struct AgentCa {

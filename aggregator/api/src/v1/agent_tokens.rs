@@ -85,9 +85,9 @@ pub(crate) async fn join(
         revocation = state.revocations().get(Role::Agent, &name).cloned();
         is_connected = state.agents().get(&name).is_some_and(|agent| agent.state == AgentState::Connected);
     });
-    let is_shared = api.auth.agent_token.as_ref().is_some_and(|shared| shared.matches(&token));
+    let is_shared = author.name.as_ref() == SHARED_TOKEN;
     if revocation.as_ref().is_some_and(|revocation| !revocation.admits(&sha256(&token), is_shared)) {
-        let message = format!("agent {name} is revoked, and this token is older than that");
+        let message = format!("agent {name} is revoked, and this token is not known to be newer than that");
         return Err(ApiError::Forbidden {
             message,
             hint: "`tiercelctl agents token create` creates a new one".to_owned(),
@@ -108,12 +108,15 @@ pub(crate) async fn join(
     Ok(web::Json(rest::AgentAdded { certificate, aggregators }))
 }
 
+/// The author of joins with the token from the configuration.
+const SHARED_TOKEN: &str = "agent_ca.token_file";
+
 /// Returns the action that admits the agent.
 async fn check_token(api: &Api, token: &str, agent: &str) -> Result<(Author, UserAction), ApiError> {
     if api.auth.agent_token.as_ref().is_some_and(|known| known.matches(token)) {
         // For revocations.
         api.operations.catch_up().await?;
-        let author = Author::new(AuthorKind::Token, "agent_ca.token_file");
+        let author = Author::new(AuthorKind::Token, SHARED_TOKEN);
         return Ok((author, UserAction::Record(Change::new("join agent", agent, "", ""))));
     }
     let rejected = || ApiError::Forbidden {

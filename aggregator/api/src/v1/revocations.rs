@@ -1,4 +1,4 @@
-//! `/api/v1/revocations`, and how the certificates of agents and clients are revoked.
+//! `/api/v1/revocations`, and how the certificates of agents, clients and members are revoked.
 
 use actix_web::web;
 use tiercel_rest as rest;
@@ -49,6 +49,21 @@ pub(crate) async fn revoke_client(
     revoke(&api, &principal, Role::Client, &name, body.into_inner()).await
 }
 
+/// A member would stay a voter that nobody listens to, and in the Helm chart all members have the same name.
+pub(crate) async fn revoke_member(
+    api: web::Data<Api>,
+    principal: Sender,
+    name: web::Path<String>,
+    body: web::Json<rest::NewRevocation>,
+) -> Result<web::Json<rest::Empty>, ApiError> {
+    api.operations.catch_up().await?;
+    if let Some(member) = api.view.status().members.iter().find(|it| it.member.name == *name) {
+        let message = format!("node {} is a member with the certificate of {name}", member.node);
+        return Err(ApiError::Rejected { message, hint: "remove or replace it first".to_owned() });
+    }
+    revoke(&api, &principal, Role::Aggregator, &name, body.into_inner()).await
+}
+
 async fn revoke(
     api: &Api,
     principal: &Sender,
@@ -66,7 +81,9 @@ async fn revoke(
         let client = Author::new(AuthorKind::Certificate, name);
         let is_active = match role {
             Role::Agent => state.agents().get(name).is_some(),
-            Role::Aggregator | Role::Client => state.audit_log().any(|entry| entry.author == client),
+            Role::Client => state.audit_log().any(|entry| entry.author == client),
+            // The entry of its removal.
+            Role::Aggregator => state.audit_log().any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
         };
         (is_known, format) = (is_active || state.revocations().get(role, name).is_some(), state.format());
     });

@@ -131,7 +131,7 @@ fn histories_of_all_formats_are_read() {
                     [&*alert.alert_json, line].map(|it| it.parse().unwrap());
                 found.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(value, &expected[key]));
                 assert_eq!(
-                    [&expected["id"], &expected["outcome"]],
+                    [&expected["id"], &expected["outcome"]["kind"]],
                     [&alert.alert_id.to_string(), alert.outcome.name()]
                 );
             }

@@ -12,6 +12,7 @@ use crate::quorum;
 use crate::transport::probe::{others, probe_peers};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use tiercel_health::Component;
 use tiercel_state::{
     Author, AuthorKind, Change, Command, MembershipChange, MembershipError, PendingPolicy, Reply, UserAction,
 };
@@ -167,13 +168,13 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&old);
         after.insert(new);
-        self.change_voters(by, Change::new("replace member", old, "", ""), &before, after, force).await.map(|voters| {
-            Outcome {
+        self.change_voters(by, Change::new("replace member", self.label(old), "", ""), &before, after, force).await.map(
+            |voters| Outcome {
                 message: format!("node {new} replaced node {old} as voter; {voters}"),
                 node: Some(new),
                 token: None,
-            }
-        })
+            },
+        )
     }
 
     async fn remove(&self, by: &Author, node: NodeId, force: bool) -> Result<Outcome, OperationError> {
@@ -187,8 +188,9 @@ impl Cluster {
             if !self.status().members.iter().any(|known| known.node == node) {
                 return Err(unknown_node(node));
             }
+            let change = Change::new("remove member", self.label(node), "learner", "");
             written(self.change_members(ChangeMembers::RemoveNodes([node].into())).await)?;
-            self.record(by, Change::new("remove member", node, "learner", "")).await;
+            self.record(by, change).await;
             return Ok(outcome(format!("removed learner {node}")));
         }
         if before.len() == 1 {
@@ -202,7 +204,9 @@ impl Cluster {
         }
         let mut after = before.clone();
         after.remove(&node);
-        let voters = self.change_voters(by, Change::new("remove member", node, "", ""), &before, after, force).await?;
+        let voters = self
+            .change_voters(by, Change::new("remove member", self.label(node), "", ""), &before, after, force)
+            .await?;
         Ok(outcome(format!("removed node {node}; {voters}")))
     }
 
@@ -255,6 +259,11 @@ impl Cluster {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
+        if !force && before.difference(&after).any(|node| alive.contains(node)) && self.all_lack_history(&after).await {
+            let reason = "all remaining voters are still copying the alert history";
+            let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
+            return Err(OperationError::rejected(reason, hint));
+        }
         let strength = quorum::strength(after.len());
         let described = format!("{:?}{}", after, if objection.is_some() { ", forced without a quorum" } else { "" });
         written(self.change_members(ChangeMembers::ReplaceAllVoters(after)).await)?;
@@ -262,6 +271,19 @@ impl Cluster {
         let after = format!("voters {described}");
         self.record(by, Change { before: before.into(), after: after.into(), ..change }).await;
         Ok(strength)
+    }
+
+    async fn all_lack_history(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let statuses = probe_peers(&self.inner.peers, others(&self.inner.raft, self.node()).await).await;
+        let others = statuses.into_iter().filter_map(|(node, status)| Some((node, status.response.ok()?.components)));
+        let all = others.chain([(self.node(), self.components().all())]);
+        all.filter(|(node, _)| nodes.contains(node)).all(|(_, it)| it.iter().any(Component::is_copying_history))
+    }
+
+    /// Returns ID and name of a member for the audit log, which outlasts it.
+    fn label(&self, node: NodeId) -> String {
+        let member = self.status().members.into_iter().find(|known| known.node == node);
+        format!("{node} ({})", member.map(|known| known.member.name).unwrap_or_default())
     }
 
     pub(crate) async fn change_members(&self, change: ChangeMembers<NodeId, Member>) -> Written {

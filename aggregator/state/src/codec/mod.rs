@@ -96,12 +96,17 @@ impl Stored for Vec<Batch> {}
 
 impl Stored for Vec<HeartbeatReport> {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
-        with_health(self, self.iter().map(|heartbeat| &heartbeat.report), format)
+        let bytes = with_health(self, self.iter().map(|heartbeat| &heartbeat.report), format)?;
+        let addresses = Vec::from_iter(self.iter().map(|heartbeat| heartbeat.address));
+        Ok(if format < REVOCATIONS_FORMAT { bytes } else { postcard::to_extend(&addresses, bytes)? })
     }
 
     fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
         let (mut heartbeats, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
-        set_health(heartbeats.iter_mut().map(|heartbeat| &mut heartbeat.report), read_health(rest, format)?);
+        let (health, addresses): (_, Vec<_>) =
+            if format < REVOCATIONS_FORMAT { Default::default() } else { postcard::from_bytes(rest)? };
+        set_health(heartbeats.iter_mut().map(|heartbeat| &mut heartbeat.report), health);
+        heartbeats.iter_mut().zip(addresses).for_each(|(heartbeat, address)| heartbeat.address = address);
         Ok(heartbeats)
     }
 }

@@ -4,6 +4,7 @@
 //! aggregator.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -56,6 +57,9 @@ pub struct HeartbeatReport {
     pub report: AgentReport,
     /// Whether the agent announced a clean shutdown.
     pub is_stopping: bool,
+    /// Where the connection of the agent comes from. New in format 3, so only the codec stores it.
+    #[serde(skip)]
+    pub address: Option<SocketAddr>,
 }
 
 /// Connection state of an agent.

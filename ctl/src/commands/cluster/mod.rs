@@ -16,6 +16,7 @@ use tiercel_rest::{
 };
 
 use crate::client::{Client, Connection, RequestError};
+use crate::commands::revocations;
 use crate::output::{Output, message};
 use crate::table::Table;
 pub(crate) use doctor::Warnings;
@@ -59,6 +60,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Revoke all certificates of a member that was removed, also for open connections.
+    Revoke(revocations::RevokeArguments),
     /// Replace a voter with a learner in one step.
     Replace {
         /// Name or ID of the member to remove.
@@ -142,6 +145,7 @@ pub(crate) async fn run(connection: &Connection, command: &ClusterCommand, outpu
     let response: Response = match command {
         ClusterCommand::Status => return status::status(client, output).await,
         ClusterCommand::Audit { by, since } => return audit(client, by.as_ref(), since.as_ref(), output).await,
+        ClusterCommand::Revoke(arguments) => return revocations::revoke_member(client, arguments).await,
         ClusterCommand::Doctor => return doctor::check(client, output).await,
         ClusterCommand::Wait { timeout } => return wait::wait(client, *timeout, output).await,
         ClusterCommand::Backup { file, stale } => return backup::fetch(client, file, *stale, output).await,

@@ -1,0 +1,117 @@
+//! Detects that two machines use the certificate of one agent: their heartbeats alternate, while an agent that reconnects never
+//! returns to an old connection. Each member checks its own agents, and the leader also those of all others.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use tiercel_alert::Text;
+use tiercel_health::{Component, State};
+use tiercel_raft::wall_clock;
+use tiercel_state::AgentReport;
+
+/// The component of the agent that fails.
+const COMPONENT: &str = "identity";
+
+/// Returns to the previous connection that prove two users. One can be a heartbeat that the network has delayed.
+const RETURNS_MIN: u32 = 3;
+
+/// Connections and their changes are forgotten after this time: twelve heartbeats.
+const REMEMBERED: Duration = Duration::from_mins(2);
+
+/// As for the list of agents. Further agents are not checked.
+const AGENTS_MAX: usize = 100_000;
+
+#[derive(Debug, Default)]
+pub(super) struct CertificateUses {
+    by_agent: HashMap<Text, Uses>,
+    cleaned_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Uses {
+    /// Address and boot ID of the latest connection, and of the one before.
+    connections: [(SocketAddr, Text); 2],
+    seen_at: Instant,
+    returns: u32,
+    returned_at: Instant,
+    /// Unchanged while it lasts, because each change is written to the log.
+    fault: Option<Component>,
+}
+
+impl CertificateUses {
+    /// Notes a heartbeat, and adds the fault to its report.
+    pub(super) fn check(&mut self, agent: &Text, address: SocketAddr, report: &mut AgentReport, now: Instant) {
+        if self.cleaned_at.is_none_or(|at| now > at + REMEMBERED) {
+            self.by_agent.retain(|_, uses| now < uses.seen_at + REMEMBERED);
+            self.cleaned_at = Some(now);
+        }
+        if self.by_agent.len() >= AGENTS_MAX && !self.by_agent.contains_key(agent) {
+            return;
+        }
+        let connection = (address, report.boot_id.clone());
+        let connections = [connection.clone(), connection.clone()];
+        let new = Uses { connections, seen_at: now, returns: 0, returned_at: now, fault: None };
+        let uses = self.by_agent.entry(agent.clone()).or_insert(new);
+        uses.see(connection, now);
+        if let Some(fault) = &uses.fault {
+            report.components.retain(|component| component.name != COMPONENT);
+            report.components.push(fault.clone());
+        }
+    }
+}
+
+impl Uses {
+    fn see(&mut self, connection: (SocketAddr, Text), now: Instant) {
+        if now > self.returned_at + REMEMBERED {
+            (self.returns, self.fault) = (0, None);
+        }
+        self.seen_at = now;
+        let [latest, previous] = &mut self.connections;
+        if latest.0 == connection.0 {
+            return;
+        }
+        // During an update, two agents can run on one node.
+        let is_same_machine = latest.0.ip() == connection.0.ip() && latest.1 == connection.1;
+        if previous.0 == connection.0 && !is_same_machine {
+            (self.returns, self.returned_at) = (self.returns + 1, now);
+        }
+        *previous = std::mem::replace(latest, connection);
+        if self.returns >= RETURNS_MIN && self.fault.is_none() {
+            let reason = format!(
+                "two machines use its certificate at the same time, from {} and {}; if its key is stolen, run \
+                 `tiercelctl agents revoke`",
+                previous.0, latest.0
+            );
+            self.fault =
+                Some(Component { name: COMPONENT.to_owned(), state: State::Failed, reason, since_ms: wall_clock().0 });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A heartbeat every five seconds. Each letter is a connection; small letters are of one machine, and each capital letter
+    /// is of another one that claims the same boot ID. Returns `!` for each heartbeat with a fault.
+    fn faults(heartbeats: &str) -> String {
+        let (mut uses, start) = (CertificateUses::default(), Instant::now());
+        let fault = |(number, letter): (u64, u8)| {
+            let address = ([10, 0, 0, if letter.is_ascii_uppercase() { letter } else { 1 }], letter.into()).into();
+            let mut report = AgentReport::default();
+            uses.check(&"web-1".into(), address, &mut report, start + Duration::from_secs(5 * number));
+            if report.components.is_empty() { '.' } else { '!' }
+        };
+        (0..).zip(heartbeats.bytes()).map(fault).collect()
+    }
+
+    #[test]
+    fn only_two_machines_that_keep_alternating_are_a_fault() {
+        assert_eq!(faults("aaXaXaXa"), ".....!!!");
+        assert_eq!(faults("abababab"), "........", "two agents on one node");
+        assert_eq!(faults("aXYZbUVW"), "........", "an agent whose address changes");
+        assert_eq!(faults("aaXXaXXX"), "........", "a delayed heartbeat");
+        assert_eq!(faults(&format!("aXaXa{}", "a".repeat(26))), format!("....{}..", "!".repeat(25)));
+    }
+}
