@@ -43,7 +43,7 @@ impl Members {
 
     /// Returns the number of test alerts that a member finds, and what it says that it lacks.
     fn find(&self, member: usize) -> anyhow::Result<(u64, Value)> {
-        let facets = self.cluster.get(member, "/api/v1/facets?fields=rule&condition=rule%3DTest")?;
+        let facets = self.cluster.get(member, "/api/v1/facets?field=rule&condition=rule%3DTest")?;
         Ok((facets["alerts"].as_u64().unwrap(), facets["reason"].clone()))
     }
 

@@ -204,7 +204,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
 
     let head = page["head"].as_str().unwrap();
     let (_, newer) = server.get(&format!("/api/v1/alerts?after={head}")).await;
-    assert_eq!(newer, json!({"alerts": [], "next_cursor": null, "head": head, "warnings": []}));
+    assert_eq!(newer, json!({"alerts": [], "next_cursor": null, "head": head, "warnings": [], "missing": null}));
 }
 
 #[actix_web::test]

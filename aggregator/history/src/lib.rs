@@ -21,6 +21,7 @@ mod shares;
 mod store;
 #[cfg(test)]
 mod tests;
+mod trim;
 mod writer;
 
 use std::path::Path;

@@ -163,10 +163,8 @@ impl Queue {
         timeout: Duration,
         is_over: impl Fn(&QueueState) -> bool,
     ) -> MutexGuard<'a, QueueState> {
-        self.changed
-            .wait_timeout_while(state, timeout, |state| !is_over(state))
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
+        let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
+        self.changed.wait_timeout_while(state, timeout, must_wait).unwrap_or_else(PoisonError::into_inner).0
     }
 }
 

@@ -15,8 +15,8 @@ use crate::block::Block;
 use crate::record::Span;
 use crate::store::Store;
 
-/// A response ends with the block that reaches this size. With the largest block it fits into a message between members.
-const RESPONSE_BYTES: u64 = 2 << 20;
+/// Limit for a response with more than one block.
+const RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Limit for encoded alerts in one page for an archive, in bytes.
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
@@ -291,7 +291,7 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
     for block in blocks.iter().filter(|block| block.span().overlaps(span) && block.span().after < block.span().through)
     {
-        if bytes >= bytes_max {
+        if bytes > 0 && bytes + block.length > bytes_max {
             break;
         }
         if let Some(encoded) = block.read(|reader| reader.verify()).map_err(failed)? {

@@ -205,6 +205,8 @@ impl Segments {
     ) -> Result<(), HistoryError> {
         let partial = path.with_extension(PARTIAL);
         let write = || {
+            // Somebody may have deleted it.
+            fs::create_dir_all(&self.directory)?;
             let mut file = PacedFile::create(&partial)?;
             for part in parts {
                 file.write_all(part)?;

@@ -61,6 +61,11 @@ impl SeriesLabels {
     }
 }
 
+/// Only names are limited when an alert arrives, and all series are written with each segment.
+fn label(text: &str) -> String {
+    text[..text.floor_char_boundary(tiercel_proto::NAME_BYTES_MAX)].to_owned()
+}
+
 /// Value of a series and the time of its last change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesCount {
@@ -114,8 +119,8 @@ impl SeriesTable {
             self.through = *cursor;
         }
         for ((texts, priority, tags), more) in counts {
-            let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(str::to_owned);
-            let tags = if tags.is_empty() { String::new() } else { [",", &tags.join(","), ","].concat() };
+            let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
+            let tags = if tags.is_empty() { String::new() } else { label(&[",", &tags.join(","), ","].concat()) };
             let labels = SeriesLabels { rule, priority, hostname, source, k8s_ns_name, k8s_pod_name, tags };
             let count = match self.counts.get_mut(&labels) {
                 Some(count) => count,

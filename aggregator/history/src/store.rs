@@ -9,9 +9,9 @@ use tiercel_state::{ArchiveCursor, UnixMillis};
 use crate::block::{Block, BlockWriter};
 use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
-use crate::retention::Removed;
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
+use crate::trim::Removed;
 use crate::{DIRECTORY, HistoryError, Retention, conversion, lock};
 
 /// Totals of the history.

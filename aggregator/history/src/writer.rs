@@ -7,8 +7,8 @@ use tiercel_proto::error::Chain;
 use tiercel_state::UnixMillis;
 
 use crate::queue::Work;
-use crate::retention::Removed;
 use crate::store::Store;
+use crate::trim::Removed;
 use crate::{HistoryError, HistoryStats, lock};
 
 /// Alerts that are added at a time, while searches wait.

@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{ArchiveCursor, StoredAlert, UnixMillis};
+use super::{StoredAlert, UnixMillis};
 
 /// An action for this node. The state does not depend on whether it is carried out.
 #[derive(Debug, Clone, PartialEq)]
@@ -31,6 +31,19 @@ pub struct Record {
     pub outcome: AlertOutcome,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
+}
+
+/// Position of an accepted alert in the history, the same on all members.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ArchiveCursor {
+    /// When the cluster accepted it.
+    pub received_at: UnixMillis,
+    /// Index of its log entry.
+    pub log_index: u64,
+    /// Index of the alert within this entry.
+    pub offset: u32,
+    /// Number of the alert among all accepted alerts.
+    pub number: u64,
 }
 
 /// The outcome of an accepted alert; each alert has exactly one.

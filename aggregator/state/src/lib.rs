@@ -44,9 +44,9 @@ pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
 pub use command::{Admission, Applied, Batch, BatchReply, Command, Item, Origin, Reply};
 pub use counters::Counters;
-pub use delivery::archives::{ArchiveAlert, ArchiveCursor, ArchiveProgress, ArchivedBatch, Archives};
+pub use delivery::archives::{ArchiveAlert, ArchiveProgress, ArchivedBatch, Archives};
 pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
-pub use effect::{AlertOutcome, AlertSink, Effect, Record};
+pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
 pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::{

@@ -11,9 +11,10 @@ use super::endpoint::{Endpoint, Operation};
 use crate::auth::Permission;
 
 /// Descriptions of parameters in paths, by the segments that end with the parameter.
-const PATH_PARAMETERS: [(&str, &str); 12] = [
+const PATH_PARAMETERS: [(&str, &str); 13] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),
+    ("/aggregators/{name}", "Name in the certificate of the member."),
     ("/clients/{name}", "Name in the client certificate."),
     ("/alerts/{id}", "ID of the alert."),
     ("/members/{node}", "ID of the member."),

@@ -15,8 +15,9 @@ use crate::record::{Row, Span, StoredOutcome};
 /// Larger blocks are smaller for each alert, but reading one alert decompresses a whole block.
 pub(crate) const ROWS_MAX: usize = 4_096;
 
-/// Limit for the size of the alerts of a block before compression.
-pub(crate) const BYTES_MAX: usize = 4 << 20;
+/// Limit for the size of the alerts of a block before compression. Tags can be in two columns, and even then a block
+/// must fit into a message between members.
+pub(crate) const BYTES_MAX: usize = 3 << 20;
 
 /// Limit for rows times columns, because senders choose the names of their fields.
 const CELLS_MAX: usize = 256 * ROWS_MAX;

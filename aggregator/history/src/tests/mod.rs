@@ -20,8 +20,8 @@ use tiercel_state::{AlertOutcome, AlertSink as _, ArchiveCursor, Sender, SenderK
 
 use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_MAX};
 use super::record::Row;
-use super::retention::Removed;
 use super::store::Store;
+use super::trim::Removed;
 use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention, lock};
 
 const FOREVER: Retention = Retention { age_max: Duration::MAX, bytes_max: u64::MAX };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Fingerprint, Text};
 use tiercel_proto::AlertId;
 
-use crate::{AlertOutcome, Sender, UnixMillis};
+use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 
 /// The state also keeps archives that are no longer configured, up to this number. Then the one that is furthest behind is
 /// removed.
@@ -34,19 +34,6 @@ pub struct ArchiveAlert {
     pub sender: Sender,
     /// The alert, with its processes.
     pub alert: Arc<Alert>,
-}
-
-/// Position of an accepted alert in the history, the same on all members.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ArchiveCursor {
-    /// When the cluster accepted it.
-    pub received_at: UnixMillis,
-    /// Index of its log entry.
-    pub log_index: u64,
-    /// Index of the alert within this entry.
-    pub offset: u32,
-    /// Number of the alert among all accepted alerts.
-    pub number: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
