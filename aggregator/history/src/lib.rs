@@ -113,7 +113,7 @@ impl History {
         Ok(())
     }
 
-    /// Adds the alerts to the directory `history` in `backups` that it does not have yet, and applies the retention
+    /// Adds the alerts to the directory `history` in `backups` that it lacks or has damaged, and applies the retention
     /// there. Returns the number of alerts in that directory.
     pub fn back_up(&self, backups: &Path) -> Result<u64, HistoryError> {
         copy(&self.store.blocks(), backups, self.store.segments.retention)
@@ -188,13 +188,9 @@ impl AlertSink for History {
         self.store.queue.exceeds(QUEUED_BYTES_MAX)
     }
 
-    /// Waiting without a limit for a broken disk would let the log grow forever.
-    fn flush(&self) {
-        if !self.store.queue.flush() {
-            tracing::warn!(
-                "history not written before snapshot: after a crash, it needs these alerts from other members"
-            );
-        }
+    /// Until the queue drops alerts, a restart gets all of them from the log. Waiting longer would let the log grow forever.
+    fn flush(&self) -> bool {
+        self.store.queue.flush() || self.store.queue.is_overflowing()
     }
 }
 
@@ -207,6 +203,8 @@ impl Drop for History {
 /// Inserts blocks into the history in a directory that no node uses, and returns the number of its alerts.
 fn copy(blocks: &[Arc<block::Block>], parent: &Path, retention: Retention) -> Result<u64, HistoryError> {
     let segments = Segments::open(&parent.join(DIRECTORY), retention)?;
+    // Damaged blocks are gaps afterwards.
+    segments.blocks().iter().try_for_each(|block| block.read(|reader| reader.verify()).map(drop))?;
     segments.insert(blocks, &[])?;
     segments.trim(SystemTime::now().into(), 0)?;
     Ok(segments.blocks().iter().map(|block| block.summary.rows).sum())

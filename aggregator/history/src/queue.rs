@@ -120,10 +120,19 @@ impl Queue {
         state.requested.flushes += 1;
         let goal = state.requested.flushes;
         self.changed.notify_all();
-        while state.done.flushes < goal && !self.is_stalled(&state) {
-            state = self.wait(state, Duration::from_millis(100), |state| state.done.flushes >= goal);
+        loop {
+            state = self.wait(state, Duration::from_secs(1), |state| state.done.flushes >= goal);
+            if state.done.flushes >= goal || self.is_stalled(&state) {
+                // The writer gives up when the node stops.
+                return state.done.flushes >= goal && !(state.is_closed && state.write_error.is_some());
+            }
         }
-        state.done.flushes >= goal
+    }
+
+    /// Whether further alerts are dropped.
+    pub(crate) fn is_overflowing(&self) -> bool {
+        let state = lock(&self.state);
+        state.bytes >= QUEUED_BYTES_MAX && self.is_stalled(&state)
     }
 
     /// Whether the queue has this many bytes although the writer works.

@@ -126,9 +126,16 @@ impl<M: Members> Replica<M> {
                 return Ok(None);
             };
             block.read(|reader| reader.verify())?;
-            Ok(Some((block.span(), digest(std::slice::from_ref(&block), block.span())?)))
+            // The alert that remains after others were removed must be on each member that has removed none.
+            let newest = block.summary.ends.filter(|_| !block.is_complete()).map(|(_, through)| Span {
+                after: ArchiveCursor { number: through.number.saturating_sub(1), ..through },
+                through,
+            });
+            let span = newest.unwrap_or(block.span());
+            let own = if block.summary.rows == 0 { None } else { digest(&[&block], span)? };
+            Ok(Some((block.span().through, span, own)))
         };
-        let Some((span, own)) = self.on_store(verify).await? else { return Ok(None) };
+        let Some((through, span, own)) = self.on_store(verify).await? else { return Ok(None) };
         for node in self.members.others() {
             if let Some(own) = own
                 && let Ok(Some(other)) = self.ask::<Option<(u64, u64)>>(node, Request::Digest(span)).await
@@ -136,10 +143,10 @@ impl<M: Members> Replica<M> {
             {
                 let alerts = Span::describe(&[span]).unwrap_or_default();
                 let difference = format!("it has {alerts}, but node {node} has {} other ones", other.0);
-                return Ok(Some((span.through, Some(difference))));
+                return Ok(Some((through, Some(difference))));
             }
         }
-        Ok(Some((span.through, None)))
+        Ok(Some((through, None)))
     }
 
     /// Returns the next alerts after a position, also those that only other members have. Fails rather than skipping a gap
@@ -251,16 +258,18 @@ impl PageBuilder {
     }
 }
 
-/// Returns the number of alerts in the span and a sum of their IDs and positions, if the blocks have them all.
-fn digest(blocks: &[Arc<Block>], span: Span) -> Result<Option<(u64, u64)>, HistoryError> {
-    let blocks: Vec<_> = blocks.iter().filter(|block| block.span().overlaps(span)).collect();
-    let is_whole = blocks.first().is_some_and(|first| first.span().after <= span.after)
-        && blocks.last().is_some_and(|last| last.span().through >= span.through)
+/// Returns the blocks of a span if they have all its alerts.
+fn whole(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
+    let blocks: Vec<&Block> = blocks.iter().map(|block| &**block).filter(|block| block.span().overlaps(span)).collect();
+    let is_whole = blocks.first()?.span().after <= span.after
+        && blocks.last()?.span().through >= span.through
         && blocks.is_sorted_by(|left, right| left.span().through.number == right.span().after.number)
         && blocks.iter().all(|block| block.is_complete());
-    if !is_whole {
-        return Ok(None);
-    }
+    is_whole.then_some(blocks)
+}
+
+/// Returns the number of alerts in the span and a sum of their IDs and positions; `None` if a block is damaged.
+fn digest(blocks: &[&Block], span: Span) -> Result<Option<(u64, u64)>, HistoryError> {
     let (mut count, mut sum) = (0, 0_u64);
     for block in blocks {
         let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))? else {
@@ -281,7 +290,10 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
     let failed = |error: HistoryError| tiercel_proto::error::Chain(&error).to_string();
     let encoded = |result: postcard::Result<Vec<u8>>| result.map(Bytes::from).map_err(|error| error.to_string());
     let (span, bytes_max) = match request {
-        Request::Digest(span) => return encoded(postcard::to_stdvec(&digest(&blocks, span).map_err(failed)?)),
+        Request::Digest(span) => {
+            let digest = whole(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span));
+            return encoded(postcard::to_stdvec(&digest.map_err(failed)?));
+        }
         Request::OldestBlock(span) => (span, 1),
         Request::NewestBlocks(span) => {
             blocks.reverse();

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use tiercel_disk::{DiskError, PacedFile};
+use tiercel_proto::error::Chain;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
 use crate::block::{self, Block, BlockFile, BlockWriter, Entry, Location, MAGIC, ROWS_MAX};
@@ -32,14 +33,16 @@ pub(crate) struct Segment {
     /// Read when the history is full for the first time.
     pub(crate) usage: OnceLock<Usage>,
     file: Arc<BlockFile>,
+    /// Whether the file consisted of nothing but these blocks when it was opened.
+    is_intact: bool,
 }
 
 impl Segment {
-    fn new(file: Arc<BlockFile>, blocks: Vec<Arc<Block>>) -> Arc<Self> {
+    fn new(file: Arc<BlockFile>, blocks: Vec<Arc<Block>>, is_intact: bool) -> Arc<Self> {
         let ends = blocks.first().zip(blocks.last());
         let span = ends.map(|(first, last)| Span { after: first.span().after, through: last.span().through });
         let bytes = blocks.iter().map(|block| block.length).sum();
-        Arc::new(Self { span: span.unwrap_or_default(), blocks, bytes, usage: OnceLock::new(), file })
+        Arc::new(Self { span: span.unwrap_or_default(), blocks, bytes, usage: OnceLock::new(), file, is_intact })
     }
 }
 
@@ -73,15 +76,16 @@ impl Segments {
             let path = entry.map_err(failed)?.path();
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some(EXTENSION) => found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?),
-                Some(PARTIAL) => fs::remove_file(&path).map_err(failed)?,
+                // A backup may be read-only.
+                Some(PARTIAL) => drop(fs::remove_file(&path)),
                 Some(_) | None => {}
             }
         }
-        found.sort_by_key(|(segment, _)| (segment.span.after, std::cmp::Reverse(segment.span.through)));
+        found.sort_by_key(|segment| (segment.span.after, std::cmp::Reverse(segment.span.through)));
         let (mut list, mut others) = (Vec::<Arc<Segment>>::new(), Vec::new());
-        for (segment, is_intact) in found {
+        for segment in found {
             let is_next = list.last().is_none_or(|last| last.span.through <= segment.span.after);
-            if is_intact && is_next { list.push(segment) } else { others.push(segment) }
+            if is_next { list.push(segment) } else { others.push(segment) }
         }
         let (list, progress_at) = (Mutex::new(list), Arc::new(Mutex::new(Instant::now())));
         let segments = Self {
@@ -93,8 +97,13 @@ impl Segments {
             _lock: locked,
         };
         for segment in others {
-            segments.insert(&segment.blocks, &[])?;
-            segment.file.is_obsolete.store(true, Ordering::Relaxed);
+            // A full disk must not prevent the start.
+            match segments.insert(&segment.blocks, &[]) {
+                Ok(()) => segment.file.is_obsolete.store(true, Ordering::Relaxed),
+                Err(error) => {
+                    tracing::error!(path = %segment.file.path.display(), error = %Chain(&error), "ignored a segment")
+                }
+            }
         }
         Ok(segments)
     }
@@ -131,7 +140,8 @@ impl Segments {
 
     /// Call it with `changing` locked.
     pub(crate) fn remove_damaged_blocks(&self) -> Result<(), HistoryError> {
-        let mut damaged = self.list().into_iter().filter(|it| it.blocks.iter().any(|block| block.is_damaged()));
+        let mut damaged =
+            self.list().into_iter().filter(|it| !it.is_intact || it.blocks.iter().any(|it| it.is_damaged()));
         damaged.try_for_each(|segment| self.replace(std::slice::from_ref(&segment), &segment.blocks))
     }
 
@@ -186,7 +196,7 @@ impl Segments {
                 end += block.length;
                 Arc::new(Block::at(block.summary, block.length, Location::File(Arc::clone(&file), end - block.length)))
             });
-            new.push(Segment::new(Arc::clone(&file), blocks.collect()));
+            new.push(Segment::new(Arc::clone(&file), blocks.collect(), true));
         }
         new.iter().for_each(|segment| segment.file.is_obsolete.store(false, Ordering::Relaxed));
         old.iter().for_each(|segment| segment.file.is_obsolete.store(true, Ordering::Relaxed));
@@ -235,8 +245,8 @@ impl Segments {
     }
 }
 
-/// Reads the headers in a file. Returns its blocks, and whether it consists of nothing else.
-fn scan(path: &Path) -> io::Result<(Arc<Segment>, bool)> {
+/// Reads the headers in a file.
+fn scan(path: &Path) -> io::Result<Arc<Segment>> {
     let file = Arc::new(BlockFile { path: path.to_owned(), is_obsolete: AtomicBool::new(false) });
     let length = fs::metadata(path)?.len();
     let (mut blocks, mut offset, mut content) = (Vec::new(), 0, None);
@@ -256,5 +266,5 @@ fn scan(path: &Path) -> io::Result<(Arc<Segment>, bool)> {
         }
     }
     let is_intact = content.is_none() && !blocks.is_empty();
-    Ok((Segment::new(file, blocks), is_intact))
+    Ok(Segment::new(file, blocks, is_intact))
 }

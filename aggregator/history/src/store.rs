@@ -123,6 +123,7 @@ impl Store {
         let reserved: Vec<_> = recent.blocks.iter().map(|block| block.span()).chain([later]).collect();
         drop(recent);
         self.segments.insert(blocks, &reserved)?;
+        self.trim(std::time::SystemTime::now().into())?;
         self.update_totals();
         Ok(())
     }

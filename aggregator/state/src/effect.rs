@@ -133,6 +133,8 @@ pub trait AlertSink: Send + Sync + 'static {
     }
 
     /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot are not applied
-    /// again.
-    fn flush(&self);
+    /// again. Returns false if that has failed, and a snapshot should wait.
+    fn flush(&self) -> bool {
+        true
+    }
 }

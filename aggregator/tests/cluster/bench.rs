@@ -87,7 +87,6 @@ struct NoSink;
 
 impl AlertSink for NoSink {
     fn record(&self, _: u64, _: Vec<Record>) {}
-    fn flush(&self) {}
 }
 
 impl Bench {

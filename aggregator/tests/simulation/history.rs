@@ -89,8 +89,9 @@ impl AlertSink for DrivenHistory {
         self.history.skip_to(latest);
     }
 
-    fn flush(&self) {
+    fn flush(&self) -> bool {
         self.writer.lock().unwrap().catch_up(true);
+        true
     }
 }
 

@@ -260,6 +260,4 @@ impl AlertSink for InvariantChecker {
             debug_assert!(Lane::ALL.contains(&id.lane));
         }
     }
-
-    fn flush(&self) {}
 }

@@ -37,7 +37,7 @@ const FORMAT: u32 = 6;
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// What is kept in memory of each block.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     /// The block has all alerts of this span, except those that the retention has removed.
     pub(crate) span: Span,
@@ -185,7 +185,11 @@ impl Block {
 
     /// Returns `None` if the block turns out to be damaged. From then on, its span is a gap.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&mut Reader) -> io::Result<T>) -> Result<Option<T>, HistoryError> {
-        let error = match Reader::open(&self.location, self.length).and_then(|mut reader| read(&mut reader)) {
+        let read = |mut reader: Reader| match (reader.header.summary, reader.length()) == (self.summary, self.length) {
+            true => read(&mut reader),
+            false => Err(invalid("the file was replaced")),
+        };
+        let error = match Reader::open(&self.location, self.length).and_then(read) {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,
         };

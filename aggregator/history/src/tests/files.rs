@@ -57,6 +57,15 @@ fn truncated_and_deleted_files_are_gaps() {
 }
 
 #[test]
+fn segment_that_is_overwritten_with_another_one_is_a_gap() {
+    let (directory, store) = store_with(&ten(), 4);
+    let files = segment_files(directory.path());
+    fs::copy(&files[1], &files[0]).unwrap();
+    let page = store.query(&search("rule exists")).unwrap();
+    assert_eq!((indexes(&page), page.missing.is_some()), (vec![10, 9, 8, 7, 6, 5], true));
+}
+
+#[test]
 fn later_format_is_an_error_and_not_damage() {
     let (directory, path) = three_blocks();
     let mut bytes = fs::read(&path).unwrap();
@@ -110,6 +119,10 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     let before = segment_files(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
     assert!(before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()), "{before:?}");
+    let mut bytes = fs::read(&before[0]).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&before[0], bytes).unwrap();
+    assert_eq!(back_up(first.path(), 1..=9_000), 9_500, "the damaged block is copied again");
     assert_eq!(History::restore(backups.path(), restored.path(), retention).unwrap(), 9_500);
     assert_eq!(numbers(&Store::open(restored.path(), retention).unwrap()), (1..=9_500).collect::<Vec<_>>());
 }

@@ -549,7 +549,7 @@ fn history_is_complete_after_a_full_disk() {
         limit_files("100");
         let errors = history.stats().write_errors;
         append(&history, (1..=10).map(|n| shell(round * 10 + n)));
-        assert!(!history.store.queue.flush());
+        assert!(!history.flush(), "the log must keep the alerts");
         let began_at = Instant::now();
         let wait_until = |is_over: &dyn Fn(crate::HistoryStats) -> bool| {
             while !is_over(history.stats()) {
@@ -565,6 +565,14 @@ fn history_is_complete_after_a_full_disk() {
     let history = History::open(directory.path(), FOREVER).unwrap();
     let page = history.backend().query(&search("rule exists")).unwrap();
     assert_eq!((page.alerts.len(), page.missing), (30, None));
+
+    drop(history);
+    let path = segment_files(directory.path()).remove(0);
+    fs::write(&path, [fs::read(&path).unwrap(), b"damage".to_vec()].concat()).unwrap();
+    limit_files("100");
+    let history = History::open(directory.path(), FOREVER).unwrap();
+    assert_eq!(history.backend().query(&search("rule exists")).unwrap().alerts.len(), 30);
+    limit_files("unlimited");
 }
 
 #[test]
@@ -577,7 +585,7 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
     queue.push([shell(2)].into_iter());
     assert_eq!((queue.status().0, queue.out_of_reach()), (2, None));
     *lock(&progress_at) -= 2 * STALL_MAX;
-    assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush());
+    assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush() && queue.is_overflowing());
     queue.push([shell(3)].into_iter());
     let work = queue.take(Duration::from_secs(3_600), Duration::from_secs(3_600));
     assert_eq!((work.rows.len(), work.latest, work.must_flush), (2, shell(3).cursor, true));

@@ -180,7 +180,11 @@ fn one_other_alert_is_a_difference() {
     let mut rows: Vec<_> = (1..=3_000).map(shell).collect();
     rows[1_500].alert_id = alert_id(0, 0);
     let (directory, other) = store_with(&rows, 700);
-    let difference = difference(&replica(&own, &[Some(&(directory, Arc::new(other)))])).unwrap();
+    let other = (directory, Arc::new(other));
+    let thinned = member(1..=3_000, 3_000);
+    evict(&thinned, |n| n > 1_501 || n % 2 == 0);
+    assert!(difference(&replica(&thinned, &[Some(&other)])).is_some(), "also if the retention has removed others");
+    let difference = difference(&replica(&own, &[Some(&other)])).unwrap();
     assert!(
         difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "),
         "{difference}"

@@ -123,6 +123,9 @@ pub enum RestoreError {
         /// The voters that are not confirmed as lost.
         others: BTreeMap<NodeId, Member>,
     },
+    /// The alerts in the log cannot be written to the history.
+    #[error("failed to write the history, see the error above; nothing has changed")]
+    History,
     /// The log cannot be applied.
     #[error("failed to apply the log of this node")]
     Apply(#[from] StorageError),
@@ -205,7 +208,7 @@ pub async fn recover(
         next = entries.last().map_or(end, |last| last.log_id.index + 1);
         machine.apply(entries).await?;
     }
-    sink.flush();
+    sink.flush().then_some(()).ok_or(RestoreError::History)?;
     log.close().await?;
     drop(log);
     let contents = machine.shared().contents();

@@ -21,6 +21,9 @@ use crate::state_machine::state_checksum::{DivergenceMonitor, is_checksum_due};
 /// How often the state machine checks whether a full sink has room again.
 const SINK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Pause after a sink has failed to write its alerts.
+const FLUSH_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// The applied state, shared with its readers.
 #[derive(Debug)]
 pub struct Applied {
@@ -228,6 +231,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: Box<SnapshotFile>) -> Result<(), StorageError> {
         let (snapshots, sink) = (self.snapshots.clone(), self.sink.clone());
         let install = move || {
+            // If this fails, other members have the alerts.
             sink.flush();
             snapshots.install(&file)
         };
@@ -263,11 +267,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let contents = self.contents.take().expect("a builder builds once");
         let meta = contents.meta.clone();
         let snapshots = self.snapshots.clone();
-        let sink = self.sink.clone();
-        let stored = on_disk(move || {
-            sink.flush();
-            snapshots.store(&contents)
-        });
+        let flush = |sink: Arc<dyn AlertSink>| blocking(move || sink.flush());
+        while !flush(self.sink.clone()).await.unwrap_or(false) {
+            tokio::time::sleep(FLUSH_RETRY_PAUSE).await;
+        }
+        let stored = on_disk(move || snapshots.store(&contents));
         let file =
             stored.await.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
         replace_if_newer(&self.current, &meta, &file);

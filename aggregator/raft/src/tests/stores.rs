@@ -20,7 +20,6 @@ pub(super) struct NoSink;
 
 impl AlertSink for NoSink {
     fn record(&self, _: u64, _: Vec<Record>) {}
-    fn flush(&self) {}
 }
 
 struct Stores;
