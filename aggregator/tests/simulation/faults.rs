@@ -8,9 +8,10 @@ use futures::FutureExt as _;
 use rand::Rng as _;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
 
+use super::lan::Lan;
 use super::receiver::Behaviour;
 use super::{Simulation, up_to};
-use tiercel_raft::NodeId;
+use tiercel_raft::{Member, NodeId};
 
 /// Longest time between two changes.
 const PAUSE_MS_MAX: u64 = 2_000;
@@ -73,7 +74,7 @@ impl Simulation {
         "repaired power"
     }
 
-    /// Only if the other nodes have all its alerts: nothing survives the loss of its last copy.
+    /// Damages a history or replaces its node, but only if the others have all its alerts: nothing survives the loss of its last copy.
     async fn meddle_with_history(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
@@ -82,6 +83,18 @@ impl Simulation {
         let elsewhere: BTreeSet<_> = histories.iter().filter_map(|history| history.alerts()).flatten().collect();
         if !history.alerts().is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert))) {
             return "power cut";
+        }
+        // Agents know only the first members, so one replacement is enough.
+        if rand::rng().random() && self.nodes.iter().all(|node| self.setup.members.contains_key(&node.id)) {
+            let id = self.nodes.len() as NodeId + 1;
+            self.nodes[at].replace(id);
+            self.nodes[at].start(&self.setup).await;
+            actix::spawn(replace(
+                self.setup.lan.clone(),
+                self.nodes[at].id,
+                self.nodes.iter().map(|it| it.id).collect(),
+            ));
+            return "replaced member";
         }
         history.damage();
         self.power_on().await;
@@ -131,5 +144,21 @@ impl Simulation {
             }
         }
         "cut lan"
+    }
+}
+
+/// Makes these nodes the voters, with whichever leader there is. Never returns, because a change can be lost with its leader.
+async fn replace(lan: Lan, new: NodeId, voters: BTreeSet<NodeId>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let Some(leader) = lan.leader() else { continue };
+        let known = leader.cluster.status().members.into_iter().filter(|member| member.is_voter);
+        if known.map(|member| member.node).collect::<BTreeSet<_>>() != voters {
+            let change = async {
+                leader.raft.add_learner(new, Member::at("new:5051", "new:5050"), false).await?;
+                leader.raft.change_membership(voters.clone(), false).await
+            };
+            drop(tokio::time::timeout(Duration::from_secs(5), change).await);
+        }
     }
 }

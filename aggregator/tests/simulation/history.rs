@@ -11,10 +11,11 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tempfile::TempDir;
+use tiercel_aggregator::history::Peers;
 use tiercel_history::{DIRECTORY, History, Members, Retention, Writer};
 use tiercel_notify::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_proto::AlertId;
-use tiercel_raft::NodeId;
+use tiercel_raft::Cluster;
 use tiercel_state::{AlertSink, ArchiveAlert, ArchiveCursor, Record};
 use tokio_util::sync::CancellationToken;
 
@@ -73,7 +74,7 @@ impl DrivenHistory {
     /// Reads all alerts that this node has itself; `None` if that finds damage.
     pub(super) fn alerts(&self) -> Option<Vec<AlertId>> {
         let replica =
-            self.history.replica(Others { lan: Lan::default(), run: Run { node: 0, number: 0 }, nodes: Vec::new() });
+            self.history.replica(Others { lan: Lan::default(), run: Run { node: 0, number: 0 }, cluster: None });
         let page = replica.read_after(ArchiveCursor::default(), 1 << 20).now_or_never().unwrap().ok()?;
         Some(page.alerts.iter().map(|alert| alert.alert_id).collect())
     }
@@ -100,12 +101,13 @@ impl AlertSink for DrivenHistory {
 pub(super) struct Others {
     pub(super) lan: Lan,
     pub(super) run: Run,
-    pub(super) nodes: Vec<NodeId>,
+    /// `None` for a history that asks nobody.
+    pub(super) cluster: Option<Cluster>,
 }
 
 impl Members for Others {
     fn others(&self) -> Vec<u64> {
-        self.nodes.clone()
+        self.cluster.iter().flat_map(|cluster| Peers(cluster.clone()).others()).collect()
     }
 
     async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {

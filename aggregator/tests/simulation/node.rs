@@ -80,6 +80,11 @@ impl Node {
         }
     }
 
+    /// Turns a node without power into a new one without data.
+    pub(super) fn replace(&mut self, id: NodeId) {
+        *self = Self { submitters: std::mem::take(&mut self.submitters), ..Self::new(id) };
+    }
+
     pub(super) fn cluster(&self) -> Option<&Cluster> {
         self.running.as_ref().map(|(cluster, _)| cluster)
     }
@@ -93,7 +98,7 @@ impl Node {
             node: self.id,
             data: self.snapshots.path().to_owned(),
             members: setup.members.clone(),
-            bootstrap: true,
+            bootstrap: setup.members.contains_key(&self.id),
             heartbeat: Duration::from_millis(250),
             election_timeout_min: Duration::from_millis(1_500),
             election_timeout_max: Duration::from_millis(3_000),
@@ -129,8 +134,7 @@ impl Node {
             handing_over: Arc::default(),
             power: power.clone(),
         });
-        let nodes = setup.members.keys().copied().filter(|node| *node != self.id).collect();
-        let replica = history.replica(Others { lan: setup.lan.clone(), run, nodes });
+        let replica = history.replica(Others { lan: setup.lan.clone(), run, cluster: Some(cluster.clone()) });
         tiercel_aggregator::history::start(cluster.clone(), replica.clone(), Duration::from_secs(5), power.clone());
         let (archives, power_off) = (archives::start(cluster.clone(), replica, config.clone()), power.clone());
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });

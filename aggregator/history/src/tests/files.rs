@@ -38,7 +38,8 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
 
 #[test]
 fn truncated_and_deleted_files_are_gaps() {
-    let damages: [(fn(&Path), usize); 4] = [
+    type Damage = fn(&Path);
+    let damages: [(Damage, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
         (|path| fs::write(path, vec![0xff; size_of(path).try_into().unwrap()]).unwrap(), 0),
