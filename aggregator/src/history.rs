@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tiercel_health::{HISTORY_LACKS, HISTORY_REPLICA as COMPONENT, LOSS_SHOWN, State};
-use tiercel_history::{HistoryError, Members, Repair, Replica};
+use tiercel_health::{LOSS_SHOWN, State};
+use tiercel_history::{Check, HistoryError, Members, Repair, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::Cluster;
-use tiercel_state::ArchiveCursor;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+
+const COMPONENT: &str = "history_replica";
 
 /// Limit for copying, so that the disks and the network remain available for the log. A full history of the default size
 /// takes about a minute.
@@ -21,6 +22,12 @@ const CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// How often an idle node looks for gaps, and how often it asks for alerts that it has not got.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+/// Limit for the pause after a pass in which a member has not responded. A restart takes less.
+const REPEAT_PAUSE: Duration = Duration::from_mins(1);
+
+/// A round waits for at most half a minute for each member.
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The other members, as the history sees them.
 #[derive(Debug, Clone)]
@@ -56,12 +63,11 @@ pub fn start(
     check_interval: Duration,
     stop: CancellationToken,
 ) {
-    let check_at = Instant::now();
-    let pass = Pass::default();
-    let mut keeper =
-        Keeper { cluster, replica, check_interval, check_at, pass, difference: None, repair: Repair::Complete };
+    let (check_at, passes) = (Instant::now(), Passes::default());
+    let mut keeper = Keeper { cluster, replica, check_interval, check_at, passes, repair: Repair::Complete };
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
+            keeper.cluster.components().progress(COMPONENT, PROGRESS_TIMEOUT);
             let pause = keeper.round().await.unwrap_or_else(|error| {
                 keeper.cluster.components().set(COMPONENT, State::Failed, &Chain(&error).to_string());
                 RETRY_PAUSE
@@ -77,17 +83,19 @@ struct Keeper<M> {
     check_interval: Duration,
     /// When the next pass begins.
     check_at: Instant,
-    pass: Pass,
-    /// From this pass or the last one.
-    difference: Option<String>,
+    passes: Passes,
     repair: Repair,
 }
 
-/// A check of all blocks.
-#[derive(Default)]
-struct Pass {
-    after: ArchiveCursor,
-    has_difference: bool,
+/// What the checks of all blocks have found.
+#[derive(Debug, Default)]
+struct Passes {
+    /// The first difference and failure of the pass in progress, and how far it has come.
+    current: Check,
+    /// It stands until a pass has compared all blocks with all members.
+    difference: Option<String>,
+    /// Of the previous pass, and how many passes in a row had one.
+    failure: Option<(String, u32)>,
 }
 
 impl<M: Members> Keeper<M> {
@@ -97,18 +105,21 @@ impl<M: Members> Keeper<M> {
         self.announce(&repair);
         let (reason, mut pause) = match &repair {
             Repair::Copied { missing, bytes } => (
-                Some(format!("{HISTORY_LACKS} {missing}, and copies them from other members")),
+                Some(format!("it lacks {missing}, and copies them from other members")),
                 Duration::from_secs_f64(*bytes as f64 / COPIED_BYTES_PER_SECOND),
             ),
-            Repair::Waiting { missing, reason } => (Some(format!("{HISTORY_LACKS} {missing}; {reason}")), RETRY_PAUSE),
+            Repair::Waiting { missing, reason } => (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE),
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
-        if reason.is_none() && Instant::now() >= self.check_at {
-            self.check_next().await?;
-            pause = CHECK_PAUSE;
+        if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
+            match self.replica.check(self.passes.current.through).await? {
+                Some(check) => self.passes.add(check),
+                None => self.check_at = Instant::now() + self.passes.finish(self.check_interval),
+            }
+            pause = if reason.is_none() { CHECK_PAUSE } else { pause };
         }
-        match reason.as_ref().or(self.difference.as_ref()) {
-            Some(reason) => self.cluster.components().set(COMPONENT, State::Degraded, reason),
+        match reason.or_else(|| self.passes.problem()) {
+            Some(reason) => self.cluster.components().set(COMPONENT, State::Degraded, &reason),
             None => self.cluster.components().set(COMPONENT, State::Ok, ""),
         }
         self.repair = repair;
@@ -131,19 +142,55 @@ impl<M: Members> Keeper<M> {
             (_, _) => {}
         }
     }
+}
 
-    async fn check_next(&mut self) -> Result<(), HistoryError> {
-        let Some((through, difference)) = self.replica.check(self.pass.after).await? else {
-            self.difference = self.difference.take().filter(|_| self.pass.has_difference);
-            (self.pass, self.check_at) = (Pass::default(), Instant::now() + self.check_interval);
-            return Ok(());
-        };
-        self.pass.after = through;
-        if let Some(difference) = difference.filter(|_| !self.pass.has_difference) {
+impl Passes {
+    fn add(&mut self, Check { through, difference, failure }: Check) {
+        if let Some(difference) = difference.filter(|_| self.current.difference.is_none()) {
             warn!(difference, "history differs from that of another member");
-            let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
-            (self.difference, self.pass.has_difference) = (Some(format!("{difference}; {hint}")), true);
+            self.current.difference = Some(difference);
         }
-        Ok(())
+        self.current.through = through;
+        self.current.failure = self.current.failure.take().or(failure);
+    }
+
+    /// Returns the pause before the next pass.
+    fn finish(&mut self, interval: Duration) -> Duration {
+        let Check { difference, failure, .. } = std::mem::take(&mut self.current);
+        self.difference = difference.or(self.difference.take().filter(|_| failure.is_some()));
+        self.failure = failure.map(|reason| (reason, self.failure.as_ref().map_or(1, |(_, passes)| passes + 1)));
+        if self.failure.is_some() { interval.min(REPEAT_PAUSE) } else { interval }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
+        match (self.current.difference.as_ref().or(self.difference.as_ref()), &self.failure) {
+            (Some(difference), _) => Some(format!("{difference}; {hint}")),
+            (None, Some((reason, 2..))) => Some(format!("it is not compared with all members: {reason}")),
+            (None, _) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_that_lacks_a_member_clears_no_difference_and_is_reported_if_it_recurs() {
+        let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
+        let mut pass = |difference: Option<&str>, failure: Option<&str>| {
+            let [difference, failure] = [difference, failure].map(|text| text.map(str::to_owned));
+            passes.add(Check { difference, failure, ..Check::default() });
+            passes.add(Check::default());
+            let pause = passes.finish(interval);
+            (pause, passes.problem().and_then(|it| it.split(';').next().map(str::to_owned)).unwrap_or_default())
+        };
+        assert_eq!(pass(Some("other"), None), (interval, "other".into()));
+        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, "other".into()));
+        assert_eq!(pass(None, None), (interval, String::new()));
+        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, String::new()));
+        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, "it is not compared with all members: down".into()));
+        assert_eq!(pass(None, None), (interval, String::new()));
     }
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for, wait_for_success,
 };
+use tiercel_tls::Role;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -28,6 +29,7 @@ impl Members {
         let setup = ClusterSetup { members, webhook: receiver.url(), rate_per_minute: 60 };
         let hosts: Vec<_> = (0..members).map(|_| Host::loopback()).collect();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
+        pki.issue(Role::Client, "ada").unwrap();
         let cluster = Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &settings(&scratch)).unwrap();
         Self { cluster, _receiver: receiver, scratch }
     }
@@ -39,6 +41,15 @@ impl Members {
             wait_for("an ack", LIMIT, || self.cluster.post_alert(member, &alert).ok().filter(|status| *status < 300))
                 .unwrap();
         }
+    }
+
+    /// Returns what `tiercelctl` warns about within three seconds.
+    fn warnings(&self, arguments: &str) -> String {
+        let server = format!("--server=https://{}", self.cluster.api_addresses()[0]);
+        let mut ctl = Command::new("timeout");
+        ctl.arg("3").arg(binary("tiercelctl").unwrap()).arg(server).current_dir(self.scratch.join("pki"));
+        ctl.args(["--ca=ca.pem", "--cert=client-ada.pem", "--key=client-ada.key"]).args(arguments.split(' '));
+        String::from_utf8(run_bounded(&mut ctl, LIMIT).unwrap().stderr).unwrap()
     }
 
     /// Returns the number of test alerts that a member finds, and what it says that it lacks.
@@ -114,6 +125,10 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     members.damage(0);
     let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
     assert!(page["missing"].as_str().unwrap().starts_with("the history of this node lacks up to 20 alerts"), "{page}");
+    for command in ["alerts list", "alerts tail --interval 100ms"] {
+        let warnings = members.warnings(command);
+        assert_eq!(warnings.matches("the history of this node lacks up to 20 alerts").count(), 1, "{warnings}");
+    }
     let doctor = || members.cluster.get(0, "/api/v1/cluster/doctor").unwrap().to_string();
     wait_for("a warning", LIMIT, || doctor().contains("no member has up to 20 alerts").then_some(())).unwrap();
 
@@ -127,4 +142,15 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     node.restart().unwrap();
     members.post(0, 20..25, 10);
     members.wait_for_all(0, 25);
+}
+
+#[test]
+fn backup_of_a_history_with_a_gap_says_so() {
+    let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
+    let members = Members::start("history-backup-gap", 1, backup);
+    members.post(0, 0..20, 10);
+    members.damage(0);
+    let doctor = || members.cluster.get(0, "/api/v1/cluster/doctor").unwrap().to_string();
+    let warning = "the backup of the history lacks up to 20 alerts";
+    wait_for("a warning", LIMIT, || doctor().contains(warning).then_some(())).unwrap();
 }

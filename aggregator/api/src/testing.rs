@@ -269,7 +269,7 @@ pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
     let forever = Retention { age_max: std::time::Duration::MAX, bytes_max: u64::MAX };
     let history = Arc::new(History::open(directory.path(), forever).unwrap());
     tiercel_state::AlertSink::record(&*history, 1, records(count));
-    tiercel_state::AlertSink::flush(&*history);
+    assert!(tiercel_state::AlertSink::flush(&*history));
     (directory, history)
 }
 

@@ -33,7 +33,8 @@ struct TestServer {
     url: String,
     cluster: Arc<FakeCluster>,
     folder: tempfile::TempDir,
-    _history: tempfile::TempDir,
+    history: Arc<tiercel_history::History>,
+    _history_folder: tempfile::TempDir,
 }
 
 fn issue(authority: &Ca, folder: &Path, role: Role, name: &str) -> Credentials {
@@ -81,7 +82,7 @@ impl TestServer {
             view: cluster.clone(),
             operations: cluster.clone(),
             backend: history.backend(),
-            history,
+            history: history.clone(),
             config: CurrentConfig::from(SharedConfig {
                 receivers,
                 external_url: Some("http://proxy.example/tiercel/".to_owned()),
@@ -97,7 +98,7 @@ impl TestServer {
         let url = format!("https://{}", listener.local_addr().unwrap());
         let tls = ServerTls::new(&own, &[Role::Client]);
         actix_web::rt::spawn(serve(listener, &tls, api).unwrap());
-        Self { url, cluster, folder, _history: history_folder }
+        Self { url, cluster, folder, history, _history_folder: history_folder }
     }
 
     fn files(&self, pair: &str) -> TlsFiles {
@@ -320,6 +321,29 @@ async fn export_contains_all_matching_alerts() {
     let csv = server.operator().get(url).send().await.unwrap();
     assert_eq!(csv.headers()["content-type"], "text/csv; charset=utf-8");
     assert_eq!(csv.text().await.unwrap(), "proc.pid,tags,outcome,x\r\n1199,T1555 host,notified,\r\n");
+}
+
+#[actix_web::test]
+async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
+    use tiercel_state::AlertSink as _;
+    let server = TestServer::open(2, None);
+    let get = async |path: &str| server.operator().get(format!("{}/api/v1/{path}", server.url)).send().await.unwrap();
+    assert!(!get("alerts/export").await.headers().contains_key("tiercel-missing"));
+    let mut stream = get("stream").await;
+    server.history.record(2, testing::records(6).split_off(5));
+    assert!(server.history.flush());
+
+    let lacks = "the history of this node lacks 3 alerts received between ";
+    let export = get("alerts/export").await;
+    assert!(export.headers()["tiercel-missing"].to_str().unwrap().starts_with(lacks));
+    assert_eq!(export.headers()["content-disposition"], "attachment; filename=\"alerts-partial.ndjson\"");
+    assert_eq!(export.text().await.unwrap().lines().count(), 3);
+    assert!(get(&format!("alerts/{}", testing::alert_id(4))).await.text().await.unwrap().contains(lacks));
+    let mut events = String::new();
+    while !events.contains("event: alert") {
+        events += &String::from_utf8_lossy(&stream.chunk().await.unwrap().unwrap());
+    }
+    assert!(events.contains("event: reload"), "{events}");
 }
 
 #[actix_web::test]

@@ -27,7 +27,7 @@ const ALERTS_PER_ENTRY: usize = 10_000;
 const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Repetitions of each search, with different values.
-const REPETITIONS: u64 = 20;
+const REPETITIONS: u64 = 40;
 
 /// The slowest of twenty searches may take this long.
 const GOAL: Duration = Duration::from_millis(300);

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use serde::Deserialize;
 use tiercel_proto::AlertId;
-use tiercel_state::{ArchiveCursor, Sender, UnixMillis};
+use tiercel_state::{ArchiveCursor, Sender, UnixMillis, rfc3339};
 
 use crate::HistoryError;
 use crate::block::BlockWriter;
@@ -70,8 +71,11 @@ fn read(path: &Path, segments: &Segments, has_gaps: bool) -> Result<(), Box<dyn 
         return Err(format!("it has format {format}, but this release reads format {FORMAT} and later").into());
     }
     let index = transaction.open_table(SEGMENTS)?;
-    let mut writer = BlockWriter::new(ArchiveCursor::default(), segments.retention.block_bytes());
-    for block in transaction.open_table(BLOCKS)?.iter()? {
+    let writer = BlockWriter::new(ArchiveCursor::default(), segments.retention.block_bytes());
+    let mut converter = Converter { writer, has_gaps, follows_damage: false };
+    let blocks = transaction.open_table(BLOCKS)?;
+    let next_keys = blocks.iter()?.skip(1).map(|block| block.map(|(key, _)| key.value()));
+    for (block, next_key) in blocks.iter()?.zip(next_keys.chain([Ok((u64::MAX, 0, 0))])) {
         let (key, block) = block?;
         let (offset, length, bytes) = block.value();
         let mut bytes = bytes.to_vec();
@@ -81,17 +85,21 @@ fn read(path: &Path, segments: &Segments, has_gaps: bool) -> Result<(), Box<dyn 
             bytes.resize(length.try_into()?, 0);
             if let Err(error) = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, offset)) {
                 crate::block::is_damage(&error).then_some(()).ok_or_else(|| HistoryError::file(&path, error))?;
-                tracing::error!(path = %path.display(), offset, "a block of the history is damaged");
-                continue;
+                bytes.clear();
             }
         }
-        add_rows(&mut writer, &bytes, has_gaps);
-        if writer.blocks.iter().map(|block| block.length).sum::<u64>() >= segments.retention.segment_bytes() {
-            segments.insert(&std::mem::take(&mut writer.blocks), &[])?;
+        if converter.add_block(&bytes, key.value()..next_key?).is_none() {
+            let received_at = rfc3339(UnixMillis(key.value().0));
+            tracing::error!(received_at, "a block of the old history is damaged, its alerts are a gap");
+            converter.follows_damage = true;
+        }
+        let blocks = &mut converter.writer.blocks;
+        if blocks.iter().map(|block| block.length).sum::<u64>() >= segments.retention.segment_bytes() {
+            segments.insert(&std::mem::take(blocks), &[])?;
         }
     }
-    writer.finish_block();
-    segments.insert(&writer.blocks, &[])?;
+    converter.writer.finish_block();
+    segments.insert(&converter.writer.blocks, &[])?;
     let mut series = SeriesTable::default();
     for entry in transaction.open_table(SERIES)?.iter()? {
         let (labels, count) = entry?;
@@ -100,22 +108,36 @@ fn read(path: &Path, segments: &Segments, has_gaps: bool) -> Result<(), Box<dyn 
     Ok(segments.write_file(&segments.directory.join(series::FILE_NAME), [&*series.encode()])?)
 }
 
-fn add_rows(writer: &mut BlockWriter, mut bytes: &[u8], has_gaps: bool) {
-    while let Ok((row, rest)) = postcard::take_from_bytes::<OldRow<'_>>(bytes) {
-        let OldRow {
-            key: (at, log_index, offset), number, alert_id, fingerprint, seen, sender, body, processes, ..
-        } = row;
-        let cursor = ArchiveCursor { received_at: UnixMillis(at), log_index, offset, number };
-        let row =
-            Row { cursor, alert_id, fingerprint, seen, sender, outcome: row.outcome.to_outcome(), body, processes };
-        let last = writer.span();
-        if last == Span::default() || (has_gaps && row.before().number > last.through.number) {
-            writer.jump_to(row.before());
+struct Converter {
+    writer: BlockWriter,
+    /// Whether absent alerts are gaps, and were not evicted.
+    has_gaps: bool,
+    /// Whether those before the next alert are a gap in any case.
+    follows_damage: bool,
+}
+
+impl Converter {
+    /// Returns `None` if the block is damaged. The old format has no checksums, so only what is impossible is noticed.
+    fn add_block(&mut self, mut bytes: &[u8], keys: Range<Key>) -> Option<()> {
+        loop {
+            let row;
+            (row, bytes) = postcard::take_from_bytes::<OldRow<'_>>(bytes).ok()?;
+            let OldRow { key, number, alert_id, fingerprint, seen, sender, body, processes, .. } = row;
+            let cursor = ArchiveCursor { received_at: UnixMillis(key.0), log_index: key.1, offset: key.2, number };
+            let outcome = row.outcome.to_outcome();
+            let row = Row { cursor, alert_id, fingerprint, seen, sender, outcome, body, processes };
+            let last = self.writer.span();
+            if !keys.contains(&key) || cursor <= last.through {
+                return None;
+            }
+            let is_gap = std::mem::take(&mut self.follows_damage) || self.has_gaps;
+            if last == Span::default() || (is_gap && row.before().number != last.through.number) {
+                self.writer.jump_to(row.before());
+            }
+            self.writer.push(&row);
+            if bytes.is_empty() {
+                return Some(());
+            }
         }
-        // The old format has no checksums.
-        if cursor > last.through {
-            writer.push(&row);
-        }
-        bytes = rest;
     }
 }

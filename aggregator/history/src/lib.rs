@@ -37,7 +37,7 @@ pub use error::HistoryError;
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
-pub use replica::{ArchivePage, Members, Repair, Replica};
+pub use replica::{ArchivePage, Check, Members, Repair, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
 pub use store::Totals;
@@ -46,13 +46,16 @@ pub use writer::Writer;
 use bytes::Bytes;
 use tiercel_state::{AlertSink, ArchiveCursor, Record, Sender, UnixMillis};
 
-use queue::QUEUED_BYTES_MAX;
-use record::Row;
+use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
+use record::{Row, Span};
 use segment::Segments;
 use store::Store;
 
 /// Name of the directory in `data_dir`, and in that of the backups.
 pub const DIRECTORY: &str = "history";
+
+/// Blocks that a backup copies between two reports of its progress.
+const COPIED_BLOCKS_MAX: usize = 1_000;
 
 /// Statistics of the history and its writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,11 +81,18 @@ pub struct HistoryStats {
     pub overflow_series_alerts: u64,
 }
 
+/// What a backup of the history or a restored history contains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Contents {
+    pub alerts: u64,
+    /// Number and period of the alerts that it lacks, although the retention has not removed them.
+    pub missing: Option<String>,
+}
+
 /// Handle to the history of this node. Dropping it writes all queued records.
 #[derive(Debug)]
 pub struct History {
     store: Arc<Store>,
-    stats: Arc<Mutex<HistoryStats>>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -99,9 +109,9 @@ impl History {
 
     /// Opens the history without a writer thread. The test calls [`Writer::catch_up`].
     pub fn open_idle(data_dir: &Path, retention: Retention) -> Result<(Self, Writer), HistoryError> {
-        let (store, stats) = (Arc::new(Store::open(data_dir, retention)?), Arc::default());
-        let writer = Writer { store: Arc::clone(&store), stats: Arc::clone(&stats), logged_at: None };
-        Ok((Self { store, stats, writer: Mutex::default() }, writer))
+        let store = Arc::new(Store::open(data_dir, retention)?);
+        let writer = Writer { store: Arc::clone(&store), logged_at: None };
+        Ok((Self { store, writer: Mutex::default() }, writer))
     }
 
     /// Prepares the history in `data_dir` for a new log whose clock begins at `now`. Alerts are ordered by time, so those
@@ -114,19 +124,27 @@ impl History {
     }
 
     /// Adds the alerts to the directory `history` in `backups` that it lacks or has damaged, and applies the retention
-    /// there. Returns the number of alerts in that directory.
-    pub fn back_up(&self, backups: &Path) -> Result<u64, HistoryError> {
-        copy(&self.store.blocks(), backups, self.store.segments.retention)
+    /// there. Calls `progress` every few hundred megabytes.
+    pub fn back_up(&self, backups: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
+        let latest = self.store.queue.latest();
+        // What the writer cannot add is missing in the result.
+        self.store.queue.flush();
+        copy(&self.store.blocks(), latest, backups, self.store.segments.retention, progress)
     }
 
-    /// Adds the alerts of a backup to the history in `data_dir`, and returns the number of alerts that it then has.
-    pub fn restore(backups: &Path, data_dir: &Path, retention: Retention) -> Result<u64, HistoryError> {
-        copy(&Segments::open(&backups.join(DIRECTORY), retention)?.blocks(), data_dir, retention)
+    /// Adds the alerts of a backup to the history in `data_dir`. `latest` is the position of the restored state.
+    pub fn restore(
+        backups: &Path,
+        latest: ArchiveCursor,
+        data_dir: &Path,
+        retention: Retention,
+    ) -> Result<Contents, HistoryError> {
+        copy(&Segments::open(&backups.join(DIRECTORY), retention)?.blocks(), latest, data_dir, retention, || {})
     }
 
     /// Returns whether the writer works but is far behind, so that the state machine would soon wait for it.
     pub fn is_congested(&self) -> bool {
-        self.store.queue.exceeds(QUEUED_BYTES_MAX / 2)
+        self.store.queue.exceeds(CONGESTED_BYTES)
     }
 
     /// Returns the files of this node, for searches.
@@ -145,7 +163,7 @@ impl History {
 
     /// Position of the newest alert.
     pub fn head(&self) -> Option<Cursor> {
-        lock(&self.store.totals).head
+        lock(&self.store.stats).totals.head
     }
 
     /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other members are not counted.
@@ -157,9 +175,8 @@ impl History {
 
     /// Returns current statistics without reading from disk.
     pub fn stats(&self) -> HistoryStats {
-        let mut stats = lock(&self.stats).clone();
+        let mut stats = lock(&self.store.stats).clone();
         (stats.queued_records, stats.write_error) = self.store.queue.status();
-        stats.totals = *lock(&self.store.totals);
         stats.progress_at = Some(*lock(&self.store.segments.progress_at));
         stats.overflow_series_alerts = lock(&self.store.series).overflow;
         stats
@@ -190,7 +207,18 @@ impl AlertSink for History {
 
     /// Until the queue drops alerts, a restart gets all of them from the log. Waiting longer would let the log grow forever.
     fn flush(&self) -> bool {
-        self.store.queue.flush() || self.store.queue.is_overflowing()
+        if self.store.queue.flush() {
+            return true;
+        }
+        let is_overflowing = self.store.queue.is_overflowing();
+        if is_overflowing {
+            tracing::warn!("history is not written, but the snapshot cannot wait: a restart loses its newest alerts");
+        }
+        is_overflowing
+    }
+
+    fn missing(&self) -> u64 {
+        self.store.unavailable().iter().map(|gap| gap.alerts()).sum()
     }
 }
 
@@ -200,14 +228,29 @@ impl Drop for History {
     }
 }
 
-/// Inserts blocks into the history in a directory that no node uses, and returns the number of its alerts.
-fn copy(blocks: &[Arc<block::Block>], parent: &Path, retention: Retention) -> Result<u64, HistoryError> {
+/// Inserts blocks into the history in a directory that no node uses, which should then have all alerts up to `latest`.
+fn copy(
+    blocks: &[Arc<block::Block>],
+    latest: ArchiveCursor,
+    parent: &Path,
+    retention: Retention,
+    progress: impl Fn(),
+) -> Result<Contents, HistoryError> {
     let segments = Segments::open(&parent.join(DIRECTORY), retention)?;
-    // Damaged blocks are gaps afterwards.
-    segments.blocks().iter().try_for_each(|block| block.read(|reader| reader.verify()).map(drop))?;
-    segments.insert(blocks, &[])?;
+    for block in segments.blocks() {
+        // A damaged block is a gap afterwards.
+        block.read(|reader| reader.verify())?;
+        progress();
+    }
+    for blocks in blocks.chunks(COPIED_BLOCKS_MAX) {
+        segments.insert(blocks, &[])?;
+        progress();
+    }
     segments.trim(SystemTime::now().into(), 0)?;
-    Ok(segments.blocks().iter().map(|block| block.summary.rows).sum())
+    let blocks = segments.blocks();
+    let is_behind = blocks.last().is_none_or(|last| last.span().through.number < latest.number);
+    let gaps = retention.gaps_between(blocks.iter().map(|it| it.span()).chain(is_behind.then_some(Span::at(latest))));
+    Ok(Contents { alerts: blocks.iter().map(|block| block.summary.rows).sum(), missing: Span::describe(&gaps) })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

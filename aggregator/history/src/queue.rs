@@ -14,6 +14,9 @@ use crate::record::Row;
 /// Limit for the memory of the queued alerts; the writer can have as many.
 pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
+/// From this size on the writer does not pause, and a leader holds back alerts that are not critical.
+pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
+
 /// A writer without progress for this long has a failed disk.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
@@ -63,7 +66,7 @@ impl Queue {
     /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
     pub(crate) fn push(&self, rows: impl Iterator<Item = Row>) {
         let mut state = lock(&self.state);
-        let is_dropping = state.is_closed || (state.bytes >= QUEUED_BYTES_MAX && self.is_stalled(&state));
+        let is_dropping = state.is_closed || self.overflows(&state);
         let was_empty = state.rows.is_empty();
         let latest = state.latest;
         for row in rows.filter(|row| row.cursor > latest) {
@@ -75,7 +78,7 @@ impl Queue {
                 state.rows.push(row);
             }
         }
-        if was_empty || state.is_half_full() {
+        if was_empty || state.bytes >= CONGESTED_BYTES {
             self.changed.notify_all();
         }
     }
@@ -98,7 +101,8 @@ impl Queue {
 
     /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and then for at most `timeout`.
     pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
-        let is_urgent = |state: &QueueState| state.is_closed || state.requested != state.done || state.is_half_full();
+        let is_urgent =
+            |state: &QueueState| state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES;
         let state = self.wait(lock(&self.state), pause, is_urgent);
         let mut state = self.wait(state, timeout, |state| is_urgent(state) || !state.rows.is_empty());
         *lock(&self.progress_at) = Instant::now();
@@ -131,14 +135,17 @@ impl Queue {
 
     /// Whether further alerts are dropped.
     pub(crate) fn is_overflowing(&self) -> bool {
-        let state = lock(&self.state);
-        state.bytes >= QUEUED_BYTES_MAX && self.is_stalled(&state)
+        self.overflows(&lock(&self.state))
     }
 
     /// Whether the queue has this many bytes although the writer works.
     pub(crate) fn exceeds(&self, bytes: usize) -> bool {
         let state = lock(&self.state);
         state.bytes >= bytes && !self.is_stalled(&state)
+    }
+
+    pub(crate) fn latest(&self) -> ArchiveCursor {
+        lock(&self.state).latest
     }
 
     /// Sets the result of the last write, and returns whether it has changed.
@@ -162,6 +169,10 @@ impl Queue {
         lock(&self.state).is_closed
     }
 
+    fn overflows(&self, state: &QueueState) -> bool {
+        state.bytes >= QUEUED_BYTES_MAX && self.is_stalled(state)
+    }
+
     fn is_stalled(&self, state: &QueueState) -> bool {
         state.write_error.is_some() || lock(&self.progress_at).elapsed() > STALL_MAX
     }
@@ -174,11 +185,5 @@ impl Queue {
     ) -> MutexGuard<'a, QueueState> {
         let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
         self.changed.wait_timeout_while(state, timeout, must_wait).unwrap_or_else(PoisonError::into_inner).0
-    }
-}
-
-impl QueueState {
-    fn is_half_full(&self) -> bool {
-        self.bytes >= QUEUED_BYTES_MAX / 2
     }
 }

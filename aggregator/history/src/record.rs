@@ -77,6 +77,11 @@ impl Span {
         through: ArchiveCursor { received_at: UnixMillis(u64::MAX), log_index: 0, offset: 0, number: u64::MAX },
     };
 
+    /// Returns the empty span at a position.
+    pub(crate) fn at(position: ArchiveCursor) -> Self {
+        Self { after: position, through: position }
+    }
+
     /// Returns the spans before and between these that contain alerts, oldest first. Numbers can also decrease, in a
     /// cluster that was restored from a backup.
     pub(crate) fn between(mut spans: Vec<Self>) -> Vec<Self> {

@@ -23,6 +23,8 @@ const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
 /// A page for more than a thousand alerts has this much for each: twice the usual size.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
+const NOT_APPLIED: &str = "it has not applied these alerts yet";
+
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
     /// Their node IDs.
@@ -66,6 +68,17 @@ pub enum Repair {
     },
 }
 
+/// The result of checking one block.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Check {
+    /// Where the block ends.
+    pub through: ArchiveCursor,
+    /// A difference that the retention does not explain.
+    pub difference: Option<String>,
+    /// Why the block was not compared with some member.
+    pub failure: Option<String>,
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ArchivePage {
     /// The alerts, oldest first.
@@ -89,9 +102,11 @@ impl<M: Members> Replica<M> {
         let gaps = self.on_store(Store::gaps).await;
         let Some(missing) = Span::describe(&gaps) else { return Ok(Repair::Complete) };
         let mut failure = None;
+        // A member that hangs would cost a timeout for each gap.
+        let mut others = self.members.others();
         for gap in gaps.into_iter().rev() {
             let mut found: Vec<Arc<Block>> = Vec::new();
-            for node in self.members.others() {
+            for node in others.clone() {
                 match self.ask_for_blocks(node, Request::NewestBlocks(gap), gap).await {
                     // Another member may have evicted less.
                     Ok(blocks) if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) => {
@@ -100,7 +115,10 @@ impl<M: Members> Replica<M> {
                     }
                     Ok(blocks) if found.is_empty() => found = blocks,
                     Ok(_) => {}
-                    Err(reason) => failure = Some(reason),
+                    Err(reason) => {
+                        others.retain(|other| *other != node || reason.ends_with(NOT_APPLIED));
+                        failure = Some(reason);
+                    }
                 }
             }
             if !found.is_empty() {
@@ -115,9 +133,8 @@ impl<M: Members> Replica<M> {
         })
     }
 
-    /// Verifies the first block after a position, and compares it with the other members. Returns where it ends, and a
-    /// difference that the retention does not explain; `None` after the last block.
-    pub async fn check(&self, after: ArchiveCursor) -> Result<Option<(ArchiveCursor, Option<String>)>, HistoryError> {
+    /// Verifies the first block after a position, and compares it with the other members. Returns `None` after the last block.
+    pub async fn check(&self, after: ArchiveCursor) -> Result<Option<Check>, HistoryError> {
         let verify = move |store: &Store| {
             // The last block grows, so it is not checked again for its new alerts.
             let Some(block) =
@@ -136,17 +153,18 @@ impl<M: Members> Replica<M> {
             Ok(Some((block.span().through, span, own)))
         };
         let Some((through, span, own)) = self.on_store(verify).await? else { return Ok(None) };
-        for node in self.members.others() {
-            if let Some(own) = own
-                && let Ok(Some(other)) = self.ask::<Option<(u64, u64)>>(node, Request::Digest(span)).await
-                && other != own
-            {
-                let alerts = Span::describe(&[span]).unwrap_or_default();
-                let difference = format!("it has {alerts}, but node {node} has {} other ones", other.0);
-                return Ok(Some((through, Some(difference))));
+        let mut check = Check { through, ..Check::default() };
+        for node in self.members.others().into_iter().filter(|_| own.is_some()) {
+            match self.ask::<Option<(u64, u64)>>(node, Request::Digest(span)).await {
+                Ok(Some(other)) if Some(other) != own => {
+                    let alerts = Span::describe(&[span]).unwrap_or_default();
+                    check.difference = Some(format!("it has {alerts}, but node {node} has {} other ones", other.0));
+                }
+                Ok(_) => {}
+                Err(reason) => check.failure = Some(reason),
             }
         }
-        Ok(Some((through, None)))
+        Ok(Some(check))
     }
 
     /// Returns the next alerts after a position, also those that only other members have. Fails rather than skipping a gap
@@ -312,7 +330,7 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
         }
     }
     if found.is_empty() && head < span.through && head.number != span.through.number {
-        return Err("it has not applied these alerts yet".to_owned());
+        return Err(NOT_APPLIED.to_owned());
     }
     encoded(postcard::to_stdvec(&found.into_values().collect::<Vec<_>>()))
 }

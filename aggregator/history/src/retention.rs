@@ -1,10 +1,11 @@
 //! Limits of the history, and the sizes of segments and blocks that follow from them.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tiercel_state::UnixMillis;
 
 use crate::block;
+use crate::record::Span;
 
 /// Number of segments in a full history. More segments follow the limit more closely, but are more files.
 const SEGMENTS: u64 = 64;
@@ -35,6 +36,12 @@ impl Retention {
     pub(crate) fn oldest_kept(&self, now: UnixMillis) -> UnixMillis {
         let age_ms = u64::try_from(self.age_max.as_millis()).unwrap_or(u64::MAX);
         UnixMillis(now.0.saturating_sub(age_ms))
+    }
+
+    /// Returns the spans before and between these whose alerts have not expired, oldest first.
+    pub(crate) fn gaps_between(&self, spans: impl Iterator<Item = Span>) -> Vec<Span> {
+        let oldest_kept = self.oldest_kept(SystemTime::now().into());
+        Span::between(spans.collect()).into_iter().filter(|gap| gap.through.received_at >= oldest_kept).collect()
     }
 
     /// Whether an alert of this time must be removed now.

@@ -69,7 +69,7 @@ impl Backend for Store {
     }
 
     fn missing(&self, query: &Query) -> Option<String> {
-        self.missing_in(&self.blocks(), query)
+        describe(self.unavailable(), query)
     }
 
     fn count(
@@ -114,11 +114,14 @@ impl Store {
     /// Describes the alerts that a search in these blocks has lacked, also because it found them damaged.
     fn missing_in(&self, blocks: &[Arc<Block>], query: &Query) -> Option<String> {
         let intact = blocks.iter().filter(|block| !block.is_damaged()).map(|block| block.span());
-        let queued = self.queue.out_of_reach().map(|latest| Span { after: latest, through: latest });
-        let mut gaps = self.gaps_between(intact.chain(queued).collect());
-        gaps.retain(|gap| !query.is_before(gap.through.into()) && !query.is_after(gap.after.into()));
-        Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
+        describe(self.segments.retention.gaps_between(intact.chain(self.queue.out_of_reach().map(Span::at))), query)
     }
+}
+
+/// Describes the gaps in the period of the query.
+fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
+    gaps.retain(|gap| !query.is_before(gap.through.into()) && !query.is_after(gap.after.into()));
+    Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
 }
 
 /// Calls `visit` with the matching rows of each block, newest block first, until it breaks. Returns where the search stopped

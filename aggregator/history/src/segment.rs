@@ -121,7 +121,7 @@ impl Segments {
     pub(crate) fn insert(&self, blocks: &[Arc<Block>], reserved: &[Span]) -> Result<(), HistoryError> {
         let _changing = lock(&self.changing);
         self.remove_damaged_blocks()?;
-        let end = Span { after: Span::ALL.through, through: Span::ALL.through };
+        let end = Span::at(Span::ALL.through);
         let known = self.list().into_iter().map(|segment| segment.span).chain(reserved.iter().copied()).chain([end]);
         for hole in Span::between(known.collect()) {
             let (mut new, mut bytes) = (Vec::new(), 0);

@@ -12,7 +12,7 @@ use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
 use crate::trim::Removed;
-use crate::{DIRECTORY, HistoryError, Retention, conversion, lock};
+use crate::{DIRECTORY, HistoryError, HistoryStats, Retention, conversion, lock};
 
 /// Totals of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) struct Store {
     recent: Mutex<BlockWriter>,
     pub(crate) queue: Queue,
     pub(crate) series: Mutex<SeriesTable>,
-    pub(crate) totals: Mutex<Totals>,
+    pub(crate) stats: Mutex<HistoryStats>,
 }
 
 impl Store {
@@ -46,7 +46,7 @@ impl Store {
             recent: Mutex::new(BlockWriter::new(head, retention.block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(&segments.directory.join(series::FILE_NAME))),
-            totals: Mutex::default(),
+            stats: Mutex::default(),
             segments,
         };
         store.update_totals();
@@ -113,7 +113,12 @@ impl Store {
 
     pub(crate) fn trim(&self, now: UnixMillis) -> Result<Removed, HistoryError> {
         let series_bytes = lock(&self.series).file_bytes;
-        self.segments.trim(now, 2 * series_bytes)
+        let removed = self.segments.trim(now, 2 * series_bytes)?;
+        let mut stats = lock(&self.stats);
+        stats.expired_records += removed.expired;
+        stats.evicted_records += removed.evicted;
+        stats.top_sender = removed.top_sender.clone().or(stats.top_sender.take());
+        Ok(removed)
     }
 
     /// Adds the alerts of these blocks that lie in gaps.
@@ -148,26 +153,32 @@ impl Store {
 
     /// Returns the spans of the alerts within the retention time that the history lacks, oldest first.
     pub(crate) fn gaps(&self) -> Vec<Span> {
-        let recent = lock(&self.recent);
-        let spans = self.finished_blocks(&recent).iter().map(|block| block.span()).chain([recent.span()]).collect();
-        drop(recent);
-        self.gaps_between(spans)
+        self.gaps_until(None)
     }
 
-    pub(crate) fn gaps_between(&self, spans: Vec<Span>) -> Vec<Span> {
-        let oldest_kept = self.segments.retention.oldest_kept(std::time::SystemTime::now().into());
-        Span::between(spans).into_iter().filter(|gap| gap.through.received_at >= oldest_kept).collect()
+    /// Like [`Self::gaps`], but also with the alerts that the writer cannot add now.
+    pub(crate) fn unavailable(&self) -> Vec<Span> {
+        self.gaps_until(self.queue.out_of_reach())
+    }
+
+    fn gaps_until(&self, latest: Option<ArchiveCursor>) -> Vec<Span> {
+        let recent = lock(&self.recent);
+        let blocks = self.finished_blocks(&recent);
+        let spans = blocks.iter().map(|block| block.span()).chain([recent.span()]).chain(latest.map(Span::at));
+        drop(recent);
+        self.segments.retention.gaps_between(spans)
     }
 
     pub(crate) fn update_totals(&self) {
-        let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
         let bytes =
             self.segments.list().iter().map(|segment| segment.bytes).sum::<u64>() + lock(&self.series).file_bytes;
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
+        let gaps = self.segments.retention.gaps_between(blocks.iter().map(|block| block.span()).chain([recent.span()]));
+        let missing = gaps.iter().map(|gap| gap.alerts()).sum();
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>() + recent.cursors().len() as u64;
         let newest = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest);
         let head = recent.cursors().last().copied().or(newest).map(Cursor::from);
-        *lock(&self.totals) = Totals { records, bytes, head, missing };
+        lock(&self.stats).totals = Totals { records, bytes, head, missing };
     }
 }

@@ -1,6 +1,6 @@
 //! Adds accepted alerts to the history, writes segments and applies the retention.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use tiercel_proto::error::Chain;
@@ -9,7 +9,7 @@ use tiercel_state::UnixMillis;
 use crate::queue::Work;
 use crate::store::Store;
 use crate::trim::Removed;
-use crate::{HistoryError, HistoryStats, lock};
+use crate::{HistoryError, lock};
 
 /// Alerts that are added at a time, while searches wait.
 const STEP_ROWS: usize = 256;
@@ -29,7 +29,6 @@ const EVICTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Writer {
     pub(crate) store: Arc<Store>,
-    pub(crate) stats: Arc<Mutex<HistoryStats>>,
     /// Time of the last log message about evicted alerts.
     pub(crate) logged_at: Option<Instant>,
 }
@@ -56,13 +55,13 @@ impl Writer {
     fn round(&mut self, work: &Work) {
         for rows in work.rows.chunks(STEP_ROWS) {
             let skipped = self.store.append(rows);
-            lock(&self.stats).dropped_records += skipped;
+            lock(&self.store.stats).dropped_records += skipped;
             self.write(false);
         }
         let skipped = self.store.skip_to(work.latest);
-        lock(&self.stats).dropped_records += skipped;
+        lock(&self.store.stats).dropped_records += skipped;
         // With unlimited retention, series do not expire either.
-        if work.rows.is_empty() && self.store.segments.retention.age_max != Duration::MAX {
+        if self.store.segments.retention.age_max != Duration::MAX {
             lock(&self.store.series).remove_idle(SystemTime::now().into());
         }
         self.write(work.must_flush);
@@ -77,7 +76,7 @@ impl Writer {
             *lock(&self.store.segments.progress_at) = Instant::now();
             let written = self.store.write(must_flush, now);
             let must_retry = written.is_err() && !self.store.queue.is_closed();
-            let trimmed = self.store.trim(now).map(|removed| self.count_removed(removed));
+            let trimmed = self.store.trim(now).map(|removed| self.log_eviction(removed));
             self.report(written.and(trimmed));
             if !must_retry {
                 return;
@@ -89,27 +88,23 @@ impl Writer {
 
     fn report(&self, result: Result<(), HistoryError>) {
         let error = result.err().map(|error| Chain(&error).to_string());
-        lock(&self.stats).write_errors += u64::from(error.is_some());
+        lock(&self.store.stats).write_errors += u64::from(error.is_some());
         if let (true, Some(error)) = (self.store.queue.set_write_error(error.clone()), error) {
             tracing::error!(error, "failed to write history, retrying");
         }
     }
 
-    fn count_removed(&mut self, removed: Removed) {
-        let mut stats = lock(&self.stats);
-        stats.expired_records += removed.expired;
-        stats.evicted_records += removed.evicted;
+    fn log_eviction(&mut self, removed: Removed) {
         let Some(sender) = removed.top_sender else { return };
         if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL) {
-            let (kind, top_sender, evicted) = (sender.kind.name(), &*sender.name, stats.evicted_records);
+            let evicted = lock(&self.store.stats).evicted_records;
             tracing::info!(
-                kind,
-                top_sender,
+                kind = sender.kind.name(),
+                top_sender = &*sender.name,
                 evicted,
                 "history is full, evicted the oldest alerts of its largest senders"
             );
             self.logged_at = Some(Instant::now());
         }
-        stats.top_sender = Some(sender);
     }
 }

@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use tiercel_aggregator_config::BackupRetention;
 use tiercel_disk::DiskError;
-use tiercel_history::History;
-use tiercel_state::{AlertSink as _, UnixMillis};
+use tiercel_history::{Contents, History};
+use tiercel_state::UnixMillis;
 
 /// Name of a backup file, with the time of the backup in UTC.
 const NAME: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
@@ -40,14 +40,12 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
     written.map(|()| path)
 }
 
-/// Adds the new alerts to the copy of the history, and returns the number of alerts in it.
-pub(super) fn write_history(folder: &Path, history: &History) -> anyhow::Result<u64> {
+/// Adds the new alerts to the copy of the history.
+pub(super) fn write_history(folder: &Path, history: &History, progress: impl Fn()) -> anyhow::Result<Contents> {
     let copy = folder.join(tiercel_history::DIRECTORY);
     let created = fs::create_dir_all(folder).and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&copy));
     created.with_context(|| format!("failed to create {}", copy.display()))?;
-    // Also the alerts that the state of the backup has just accepted.
-    history.flush();
-    Ok(history.back_up(folder)?)
+    Ok(history.back_up(folder, progress)?)
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use humantime::format_duration;
 use tiercel_aggregator_config::Schedule;
-use tiercel_health::State;
-use tiercel_history::History;
+use tiercel_health::{LOSS_SHOWN, State};
+use tiercel_history::{Contents, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
 use tiercel_state::UnixMillis;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(40);
 /// Number of intervals after which a backup is overdue, as in the alerts in `deploy/prometheus`.
 const MISSED_MAX: u32 = 2;
 
-/// A backup that takes longer hangs, for example on a mount.
+/// A backup without progress for this long hangs, for example on a mount.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 const COMPONENT: &str = "backups";
@@ -118,11 +118,17 @@ impl BackupScheduler {
         self.cluster.catch_up().await?;
         let backup = self.cluster.backup().await?;
         let Schedule { directory, keep, include_history, .. } = self.schedule.clone();
-        let history = self.history.clone();
+        let (history, components) = (self.history.clone(), self.cluster.components().clone());
         let work = move || {
             // First the history: a backup file without it would count as a success after a restart.
             if include_history {
-                info!(alerts = folder::write_history(&directory, &history)?, "history backed up");
+                let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
+                let Contents { alerts, missing } = folder::write_history(&directory, &history, progress)?;
+                info!(alerts, "history backed up");
+                if let Some(missing) = missing {
+                    warn!(missing, "backup of the history lacks alerts");
+                    components.warn(COMPONENT, &format!("the backup of the history lacks {missing}"), LOSS_SHOWN);
+                }
             }
             let path = folder::write(&directory, at, &backup)?;
             info!(path = %path.display(), bytes = backup.len(), "backup written and verified");

@@ -11,6 +11,7 @@ use tiercel_aggregator::app;
 use tiercel_aggregator_config::{Config, DEFAULT_PATH};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
+use tiercel_history::Contents;
 use tiercel_proto::error::Chain;
 use tiercel_raft::{Failure, Losses, NodeId};
 use tiercel_state::PendingPolicy;
@@ -146,15 +147,18 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
 }
 
 fn restore(RestoreArguments { config, backup, pending }: &RestoreArguments) -> anyhow::Result<()> {
-    let (summary, alerts) = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
+    let (summary, history) = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
     println!("{}", recovery::describe(&summary));
     let hint = match pending {
         PendingPolicy::Hold => "; decide with `tiercelctl notifications held send` or `discard`",
         PendingPolicy::Send | PendingPolicy::Discard => "",
     };
     println!("notifications pending in the backup: {} ({}{hint})", summary.pending, pending.name());
-    match alerts {
-        Some(alerts) => println!("alerts in the history: {alerts}"),
+    match history {
+        Some(Contents { alerts, missing: None }) => println!("alerts in the history: {alerts}"),
+        Some(Contents { alerts, missing: Some(missing) }) => {
+            println!("alerts in the history: {alerts}; warning: the backup lacks {missing}");
+        }
         None => println!("no alerts were restored: there is no directory `history` beside the backup"),
     }
     Ok(())

@@ -6,26 +6,28 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tiercel_aggregator::app::{FIRST_NODE, continue_history, find_owner, load_credentials, open_history, runtime};
 use tiercel_aggregator_config::Config;
-use tiercel_history::History;
+use tiercel_history::{Contents, History};
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind, PendingPolicy};
 
-/// Creates a new cluster from a backup in the configured data directory. Also returns the number of alerts in its history, if
-/// the directory of the backup has one.
+/// Creates a new cluster from a backup in the configured data directory. Also returns what its history contains, if the
+/// directory of the backup has one.
 pub(super) fn restore(
     config: &Config,
     backup: &Path,
     pending: PendingPolicy,
-) -> anyhow::Result<(RestoreSummary, Option<u64>)> {
+) -> anyhow::Result<(RestoreSummary, Option<Contents>)> {
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
     let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
     let backups = backup.parent().filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
-    let alerts = backups.map(|backups| History::restore(backups, &config.data_dir, config.retention)).transpose();
-    let alerts = alerts.context("restored the state, but not the history; empty data_dir before you try again")?;
-    continue_history(config, summary.now)?;
-    Ok((summary, alerts))
+    let history = backups
+        .map(|backups| History::restore(backups, summary.latest, &config.data_dir, config.retention))
+        .transpose();
+    let history = history.context("restored the state, but not the history; empty data_dir before you try again")?;
+    continue_history(config, summary.latest.received_at)?;
+    Ok((summary, history))
 }
 
 /// Creates a new cluster from the data of this node.
@@ -46,7 +48,7 @@ pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<Restor
     history.close();
     let summary = recovered.context("failed to recover")?;
     drop(history);
-    continue_history(config, summary.now)?;
+    continue_history(config, summary.latest.received_at)?;
     Ok(summary)
 }
 

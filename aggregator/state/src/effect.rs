@@ -137,4 +137,15 @@ pub trait AlertSink: Send + Sync + 'static {
     fn flush(&self) -> bool {
         true
     }
+
+    /// Number of accepted alerts that it should have, but lacks now.
+    fn missing(&self) -> u64 {
+        0
+    }
+}
+
+impl std::fmt::Debug for dyn AlertSink {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("AlertSink")
+    }
 }

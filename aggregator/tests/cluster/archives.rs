@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tiercel_health::{HISTORY_LACKS, HISTORY_REPLICA, State};
 use tiercel_history::Query;
 use tiercel_notify::{Archive, DeliveryError, Receiver, Receivers, RejectedAlert};
 use tiercel_raft::{Operation, SnapshotTriggers};
 use tiercel_state::ArchiveAlert;
+use tiercel_state::{AlertSink as _, ArchiveCursor};
 
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, ada, run, wait_until};
@@ -190,22 +190,24 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     });
 }
 
+/// Also at once after a snapshot, and whatever keeps the others from copying.
 #[test]
 fn last_member_with_the_whole_history_is_not_removed() {
     run(async {
         let mut bench = Bench::new(3);
-        bench.start_all().await;
+        for id in bench.ids() {
+            bench.start_with(id, TestArchive::default().receivers()).await;
+        }
         let leader = bench.leader().await;
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let set = |state, reason| {
-            let others = bench.ids().into_iter().filter(|id| *id != node);
-            others.for_each(|id| bench.node(id).cluster.components().set(HISTORY_REPLICA, state, reason));
-        };
-        set(State::Degraded, HISTORY_LACKS);
+        let latest = ArchiveCursor { received_at: tiercel_raft::wall_clock(), log_index: 99, offset: 0, number: 100 };
+        let lose = |id| bench.node(id).history.as_ref().unwrap().skip_to(latest);
+        bench.ids().into_iter().filter(|id| *id != node).for_each(lose);
         let remove = Operation::Remove { node, force: false };
         let error = bench.node(leader).cluster.operate(&ada(), remove.clone()).await.unwrap_err();
         assert!(error.to_string().contains("still copying the alert history"), "{error}");
-        set(State::Ok, "");
+        // Alerts that no member has are no reason to keep one.
+        lose(node);
         bench.operate(leader, remove).await;
     });
 }

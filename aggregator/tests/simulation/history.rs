@@ -90,6 +90,10 @@ impl AlertSink for DrivenHistory {
         self.history.skip_to(latest);
     }
 
+    fn missing(&self) -> u64 {
+        self.history.missing()
+    }
+
     fn flush(&self) -> bool {
         self.writer.lock().unwrap().catch_up(true);
         true

@@ -13,10 +13,6 @@ pub const LOSS_SHOWN: Duration = Duration::from_mins(15);
 /// Reasons can quote the responses of servers.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// The component that keeps the history of an aggregator complete, and how its reason begins while it copies alerts.
-pub const HISTORY_REPLICA: &str = "history_replica";
-pub const HISTORY_LACKS: &str = "it lacks";
-
 const RECEIVER_PREFIX: &str = "receiver/";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,10 +59,6 @@ impl Component {
     /// Whether an aggregator cannot serve because of it. No other component takes it out of service, least of all a receiver.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
-    }
-
-    pub fn is_copying_history(&self) -> bool {
-        self.name == HISTORY_REPLICA && self.reason.starts_with(HISTORY_LACKS)
     }
 
     /// Returns the name of the receiver, if it is one. Receivers belong to the cluster, all others to one node.

@@ -252,6 +252,7 @@ fn wait_for_delivery(cluster: &Cluster, alerts: u64, limit: Duration) -> anyhow:
             && routed("rate_limited") + routed("outbox_full") == routed("summarised")
             // Reading the alerts finds damage that the member has not noticed yet.
             && cluster.history(member).is_ok_and(|alerts| alerts.len() == counters["accepted"])
+            && cluster.get(member, "/api/v1/status").is_ok_and(|it| it["history"]["alerts"] == counters["accepted"])
     };
     wait_for("all notifications to be delivered", limit, || (0..cluster.len()).all(is_complete).then_some(()))?;
     let is_same = || {

@@ -104,7 +104,7 @@ pub enum StreamEvent {
     Note(Note),
     /// The status of the cluster, at the beginning and after changes.
     Status(StreamStatus),
-    /// The client missed too many events. The stream continues with the latest ones; read the lists again.
+    /// The client missed too many events, or the node lacks some alerts. The stream continues; read the lists again.
     Reload(Empty),
 }
 

@@ -160,6 +160,9 @@ impl Reader {
         let mut batch = Batch::default();
         if self.api.history.head() > self.position.alerts {
             let Some(page) = self.new_alerts().await? else { return Ok(self.skip()) };
+            if page.missing.is_some() {
+                batch.add("reload", &rest::Empty {});
+            }
             add_alerts(page.alerts, &mut batch);
             self.position.alerts = page.head.max(self.position.alerts);
         }
@@ -194,6 +197,7 @@ impl Reader {
             // Later pages have a newer head, but not the alerts before it.
             found.head = found.head.or(page.head);
             found.next_cursor = page.next_cursor;
+            found.missing = found.missing.or(page.missing);
             if found.next_cursor.is_none() {
                 return Ok(Some(found));
             }

@@ -49,8 +49,7 @@ struct OpenBlock {
 impl BlockWriter {
     /// Blocks end at about `bytes_max` before compression.
     pub(crate) fn new(after: ArchiveCursor, bytes_max: usize) -> Self {
-        let open = OpenBlock { span: Span { after, through: after }, ..OpenBlock::default() };
-        Self { blocks: Vec::new(), open, bytes_max }
+        Self { blocks: Vec::new(), open: OpenBlock::after(after), bytes_max }
     }
 
     /// The span of the block that is not complete yet.
@@ -69,12 +68,12 @@ impl BlockWriter {
         Arc::clone(self.open.encoded.insert(block))
     }
 
-    /// Adds the next alert, and returns it decoded.
+    /// Adds the next alert, and returns it decoded. One that cannot be decoded is a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
             // The alert was parsed before it was proposed, so this is a bug. It must not block later alerts.
             tracing::error!(alert = %row.alert_id, "failed to decode alert, skipped");
-            self.extend_to(row.cursor);
+            self.jump_to(row.cursor);
             return None;
         };
         let rows = self.open.cursors.len();
@@ -96,7 +95,7 @@ impl BlockWriter {
     /// Continues after this position, and leaves a gap if alerts lie in between.
     pub(crate) fn jump_to(&mut self, after: ArchiveCursor) {
         self.finish_block();
-        self.open = OpenBlock { span: Span { after, through: after }, ..OpenBlock::default() };
+        self.open = OpenBlock::after(after);
     }
 
     pub(crate) fn finish_block(&mut self) {
@@ -104,12 +103,16 @@ impl BlockWriter {
         if after < through {
             let block = self.open_block();
             self.blocks.push(block);
-            self.open = OpenBlock { span: Span { after: through, through }, ..OpenBlock::default() };
+            self.open = OpenBlock::after(through);
         }
     }
 }
 
 impl OpenBlock {
+    fn after(position: ArchiveCursor) -> Self {
+        Self { span: Span::at(position), ..Self::default() }
+    }
+
     fn push(&mut self, row: &Row, alert: &AlertView<'_>) {
         let sender = self.senders.get(&row.sender).copied().unwrap_or_else(|| {
             self.senders.insert(row.sender.clone(), self.senders.len());

@@ -387,6 +387,9 @@ impl Part {
             for (row, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
                 *row |= is_found.get(usize::from(u16::from_le_bytes([*low, *high]))) == Some(&true);
             }
+            if !rows.contains(&false) {
+                break;
+            }
         }
         rows
     }

@@ -165,9 +165,8 @@ impl Block {
 
     /// Verifies a block from another member.
     pub(crate) fn decode(bytes: Bytes) -> io::Result<Self> {
-        let block = Self::open(Location::Memory(bytes.clone()), bytes.len() as u64)?;
-        Reader::open(&block.location, block.length)?.verify()?;
-        Ok(block)
+        let reader = Reader::open(&Location::Memory(bytes.clone()), bytes.len() as u64)?;
+        Ok(Self::at(reader.header.summary, reader.length(), Location::Memory(reader.verify()?)))
     }
 
     pub(crate) fn span(&self) -> Span {
@@ -355,9 +354,7 @@ impl Reader {
 
     /// Returns the alerts in these rows, which are in ascending order.
     pub(crate) fn alerts(&mut self, rows: &[u32]) -> io::Result<Vec<(ArchiveCursor, ArchiveAlert)>> {
-        if rows.is_empty() {
-            return Ok(Vec::new());
-        }
+        let Some(last) = rows.last() else { return Ok(Vec::new()) };
         let part = self.part(&[OUTPUT, "source", columns::FINGERPRINT])?;
         let columns = part.cells();
         let mut fields: Vec<(Text, _)> =
@@ -366,7 +363,9 @@ impl Reader {
         fields.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         let details = self.section(self.header.lists[3])?;
         let (mut rest, mut rows, mut alerts) = (&*details, rows.iter().peekable(), Vec::new());
-        for (row, Entry { cursor, sender, priority, .. }) in self.entries()?.into_iter().enumerate() {
+        for (row, Entry { cursor, sender, priority, .. }) in
+            self.entries()?.into_iter().enumerate().take(*last as usize + 1)
+        {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
             if rows.next_if(|wanted| **wanted as usize == row).is_none() {

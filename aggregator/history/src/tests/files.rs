@@ -1,6 +1,7 @@
 //! Damage, crashes, backups and old formats.
 
 use super::*;
+use crate::Contents;
 
 fn numbers(store: &Store) -> Vec<u64> {
     all_alerts(store).iter().rev().map(|alert| alert.cursor.position.log_index).collect()
@@ -91,7 +92,7 @@ fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
     for _ in 0..2 {
         let store = Store::open(directory.path(), FOREVER).unwrap();
         assert_eq!((numbers(&store), store.gaps()), ((1..=4_000).collect(), vec![]));
-        assert_eq!(lock(&store.totals).bytes, size_of(directory.path()));
+        assert_eq!(lock(&store.stats).totals.bytes, size_of(directory.path()));
     }
 }
 
@@ -113,8 +114,9 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
         append(&history, numbers.map(shell));
-        history.flush();
-        history.back_up(backups.path()).unwrap()
+        let contents = history.back_up(backups.path(), || {}).unwrap();
+        assert_eq!(contents.missing, None);
+        contents.alerts
     };
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files(backups.path());
@@ -124,17 +126,48 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&before[0], bytes).unwrap();
     assert_eq!(back_up(first.path(), 1..=9_000), 9_500, "the damaged block is copied again");
-    assert_eq!(History::restore(backups.path(), restored.path(), retention).unwrap(), 9_500);
+    let contents = History::restore(backups.path(), shell(9_400).cursor, restored.path(), retention).unwrap();
+    assert_eq!(contents, Contents { alerts: 9_500, missing: None });
     assert_eq!(numbers(&Store::open(restored.path(), retention).unwrap()), (1..=9_500).collect::<Vec<_>>());
+}
+
+#[test]
+fn backup_and_restore_say_what_they_lack() {
+    for damaged in 0..3 {
+        let damage = |directory: &Path| {
+            let [path] = &*segment_files(directory) else { panic!("small segments are merged") };
+            let mut bytes = fs::read(path).unwrap();
+            let at = bytes.len() * (2 * damaged + 1) / 6;
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+        };
+        let lacks_a_block = |contents: Contents| {
+            assert_eq!(contents.alerts, 2_200);
+            assert!(contents.missing.as_ref().unwrap().contains("1100 alerts received "), "{contents:?}");
+        };
+        let [first, second, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (directory, _) = three_blocks();
+        let history = History::open(directory.path(), FOREVER).unwrap();
+        assert_eq!(history.back_up(first.path(), || {}).unwrap(), Contents { alerts: 3_300, missing: None });
+        damage(directory.path());
+        lacks_a_block(history.back_up(second.path(), || {}).unwrap());
+        damage(first.path());
+        lacks_a_block(History::restore(first.path(), shell(3_300).cursor, restored.path(), FOREVER).unwrap());
+    }
+}
+
+fn unpack(format: u32) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = format!("{}/tests/data/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    assert!(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(directory.path()).status().unwrap().success());
+    directory
 }
 
 /// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export of all alerts.
 #[test]
 fn histories_of_all_formats_are_read() {
     for format in [5, 6] {
-        let directory = tempfile::tempdir().unwrap();
-        let archive = format!("{}/tests/data/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        assert!(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(directory.path()).status().unwrap().success());
+        let directory = unpack(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
         for _ in 0..2 {
             let history = History::open(directory.path(), FOREVER).unwrap();
@@ -162,4 +195,40 @@ fn damaged_database_of_an_earlier_release_is_an_error() {
     fs::write(directory.path().join("history.redb"), [0x55; 9_000]).unwrap();
     let error = Store::open(directory.path(), FOREVER).unwrap_err().to_string();
     assert!(error.starts_with("failed to convert history") && error.contains("move the file away"), "{error}");
+}
+
+/// The old history is more than half full, so alerts that it lacks without a reason count as evicted.
+#[test]
+fn damage_in_a_history_of_an_earlier_release_is_a_gap() {
+    let retention = Retention { bytes_max: 8 << 20, ..FOREVER };
+    let whole = lock(&Store::open(unpack(5).path(), retention).unwrap().stats).totals;
+    type Damage = fn(&mut Vec<u8>);
+    let damages: [Damage; 4] = [
+        |bytes| bytes.truncate(1_000_000),
+        |bytes| bytes[700_000..710_000].fill(0),
+        |bytes| bytes[700_000..710_000].fill(0xff),
+        |bytes| bytes.copy_within(..500_000, 1_000_000),
+    ];
+    for damage in damages {
+        let directory = unpack(5);
+        let path = directory.path().join("history/1.segment");
+        let mut bytes = fs::read(&path).unwrap();
+        damage(&mut bytes);
+        fs::write(path, bytes).unwrap();
+        let totals = lock(&Store::open(directory.path(), retention).unwrap().stats).totals;
+        assert!(totals.missing > 0 && totals.records + totals.missing == whole.records, "{totals:?} of {whole:?}");
+    }
+}
+
+#[test]
+fn database_of_another_format_is_an_error_and_is_kept() {
+    let directory = unpack(5);
+    let path = directory.path().join("history.redb");
+    let database = redb::Database::open(&path).unwrap();
+    let transaction = database.begin_write().unwrap();
+    transaction.open_table(redb::TableDefinition::<&str, u64>::new("meta")).unwrap().insert("format", 4).unwrap();
+    transaction.commit().unwrap();
+    drop(database);
+    let error = Store::open(directory.path(), FOREVER).unwrap_err().to_string();
+    assert!(error.contains("it has format 4, but this release reads format 5 and later") && path.exists(), "{error}");
 }

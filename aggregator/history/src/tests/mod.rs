@@ -303,11 +303,11 @@ fn expired_alerts_are_removed() {
         assert_eq!(indexes(&left), [10, 9, 8, 7]);
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
-        assert_eq!(lock(&store.totals).records, 4);
+        assert_eq!(lock(&store.stats).totals.records, 4);
         store.append(&[shell(11)]);
         assert_eq!(trim(&mut store, NOTHING, 99).expired, 5, "also one in memory");
         store.segments.retention = FOREVER;
-        assert_eq!((lock(&store.totals).records, store.gaps()), (0, vec![]));
+        assert_eq!((lock(&store.stats).totals.records, store.gaps()), (0, vec![]));
     }
 }
 
@@ -333,7 +333,7 @@ fn flood(directory: &Path, bytes_max: u64, sender_of: impl Fn(u64) -> (Sender, P
         written += batch.iter().map(|record| record.body.len() as u64).sum::<u64>();
         store.append(&batch);
         trim(&mut store, retention, log_index);
-        let size = lock(&store.totals).bytes;
+        let size = lock(&store.stats).totals.bytes;
         assert_eq!(size, size_of(directory));
         assert!(size <= bytes_max, "{size} bytes after {log_index} alerts");
     }
@@ -411,7 +411,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     let sender = |n| agent(if n % 10 == 0 { "web-1" } else { "web-2" });
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
     let alerts = all_alerts(&store);
-    assert_eq!(alerts.len() as u64, lock(&store.totals).records);
+    assert_eq!(alerts.len() as u64, lock(&store.stats).totals.records);
     assert!(alerts.windows(2).all(|pair| pair[0].cursor > pair[1].cursor));
     alerts.iter().for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
     let evicted = (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
@@ -423,7 +423,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     fs::write(directory.path().join("history/999.partial"), "left by a crash").unwrap();
     let reopened = Store::open(directory.path(), FOREVER).unwrap();
     assert_eq!(all_alerts(&reopened), alerts);
-    assert_eq!(lock(&reopened.totals).bytes, size_of(directory.path()));
+    assert_eq!(lock(&reopened.stats).totals.bytes, size_of(directory.path()));
 }
 
 #[test]
@@ -592,6 +592,38 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
     assert_eq!(queue.out_of_reach(), Some(shell(3).cursor));
     queue.finish(&work);
     assert_eq!(queue.out_of_reach(), None);
+}
+
+#[test]
+fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
+    let directory = tempfile::tempdir().unwrap();
+    let (history, _writer) = History::open_idle(directory.path(), FOREVER).unwrap();
+    let (queue, hour) = (&history.store.queue, Duration::from_secs(3_600));
+    let push = |n| queue.push([Row { body: vec![0; QUEUED_BYTES_MAX / 3].into(), ..shell(n) }].into_iter());
+    push(1);
+    assert!(!history.is_congested());
+    let (began_at, pause) = (Instant::now(), Duration::from_millis(50));
+    assert!(queue.take(pause, hour).rows.len() == 1 && began_at.elapsed() >= pause);
+    [2, 3].into_iter().for_each(push);
+    assert!(history.is_congested() && !history.is_full());
+    assert_eq!(queue.take(hour, hour).rows.len(), 2);
+    assert!(!history.is_congested());
+    std::thread::scope(|scope| {
+        let flushed = scope.spawn(|| history.flush());
+        queue.finish(&queue.take(hour, hour));
+        assert!(flushed.join().unwrap(), "a caller that waits also ends the pause");
+    });
+}
+
+#[test]
+fn series_expire_while_alerts_keep_coming() {
+    let directory = tempfile::tempdir().unwrap();
+    let (history, mut writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
+    let now = UnixMillis::from(std::time::SystemTime::now()).0;
+    let rows = [(1, now - 8 * 24 * HOUR_MS, "old"), (2, now, "new")];
+    append(&history, rows.map(|(n, at, host)| record(n, 0, at, "Shell", Priority::Notice, host)));
+    writer.catch_up(false);
+    assert_eq!(Vec::from_iter(history.series().into_iter().map(|(labels, _)| labels.hostname)), ["new"]);
 }
 
 #[test]

@@ -85,11 +85,11 @@ fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<St
 fn difference(replica: &Replica<Others>) -> Option<String> {
     let mut after = ArchiveCursor::default();
     loop {
-        let difference;
-        (after, difference) = run(replica.check(after)).unwrap()?;
-        if difference.is_some() {
-            return difference;
+        let check = run(replica.check(after)).unwrap()?;
+        if check.difference.is_some() {
+            return check.difference;
         }
+        after = check.through;
     }
 }
 
@@ -172,6 +172,27 @@ fn check_finds_damage_that_no_search_has_read_and_the_block_is_copied_again() {
     assert_eq!((difference(&replica), own.1.gaps().len()), (None, 1));
     assert_eq!(repair(&replica), Repair::Complete);
     assert_eq!((all_alerts(&own.1), path.exists()), (all_alerts(&other.1), false));
+}
+
+#[test]
+fn check_says_which_member_it_could_not_compare() {
+    let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
+    let failure = |others: &[_]| run(replica(&own, others).check(ArchiveCursor::default())).unwrap().unwrap().failure;
+    assert_eq!(failure(&[Some(&other)]), None);
+    assert_eq!(failure(&[None, Some(&other)]).as_deref(), Some("failed to ask node 1: it is down"));
+}
+
+#[test]
+fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
+    let whole = member(1..=3_000, 500);
+    let (directory, mut new) = store_with(&[], 1);
+    new.segments.retention.bytes_max = (256 << 10) + 20_000;
+    new.skip_to(ArchiveCursor { offset: u32::MAX, ..shell(3_000).cursor });
+    let new = (directory, Arc::new(new));
+    assert_eq!(repair(&replica(&new, &[Some(&whole)])), Repair::Complete);
+    let stats = lock(&new.1.stats).clone();
+    assert!(stats.evicted_records > 0 && stats.totals.bytes <= 20_000, "{stats:?}");
+    assert_eq!(stats.totals.records + stats.evicted_records, 3_000);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Cluster operations for operators. Any member accepts them, and the leader applies them one at a time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
@@ -12,7 +12,6 @@ use crate::quorum;
 use crate::transport::probe::{others, probe_peers};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use tiercel_health::Component;
 use tiercel_state::{
     Author, AuthorKind, Change, Command, MembershipChange, MembershipError, PendingPolicy, Reply, UserAction,
 };
@@ -259,7 +258,7 @@ impl Cluster {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
-        if !force && before.difference(&after).any(|node| alive.contains(node)) && self.all_lack_history(&after).await {
+        if !force && self.would_lose_alerts(&before, &after).await {
             let reason = "all remaining voters are still copying the alert history";
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
@@ -273,11 +272,13 @@ impl Cluster {
         Ok(strength)
     }
 
-    async fn all_lack_history(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    /// Whether a running voter that is removed lacks fewer alerts than each one that remains.
+    async fn would_lose_alerts(&self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> bool {
         let statuses = probe_peers(&self.inner.peers, others(&self.inner.raft, self.node()).await).await;
-        let others = statuses.into_iter().filter_map(|(node, status)| Some((node, status.response.ok()?.components)));
-        let all = others.chain([(self.node(), self.components().all())]);
-        all.filter(|(node, _)| nodes.contains(node)).all(|(_, it)| it.iter().any(Component::is_copying_history))
+        let others = statuses.into_iter().filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
+        let missing: BTreeMap<_, _> = others.chain([(self.node(), self.inner.state.sink.missing())]).collect();
+        let fewest = |nodes: &BTreeSet<NodeId>| nodes.iter().filter_map(|node| missing.get(node)).min();
+        fewest(before) < fewest(after) && fewest(before).is_some()
     }
 
     /// Returns ID and name of a member for the audit log, which outlasts it.

@@ -80,6 +80,9 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
+    /// Accepted alerts that its history lacks.
+    #[serde(default)]
+    pub missing_alerts: u64,
     /// Set if the node exports the counters of alerts.
     #[serde(default)]
     pub exporter: Option<ExporterClaim>,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{RaftLogReader as _, StorageHelper};
-use tiercel_state::{AlertSink, Author, NewCluster, PendingPolicy, UnixMillis};
+use tiercel_state::{AlertSink, ArchiveCursor, Author, NewCluster, PendingPolicy};
 use tiercel_tls::{ClientTls, Credentials};
 use tracing::info;
 use uuid::Uuid;
@@ -51,8 +51,8 @@ pub struct RestoreSummary {
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
     pub pending: usize,
-    /// The clock of the log, which can be ahead of that of the machine.
-    pub now: UnixMillis,
+    /// The position after the last alert. Its time is the clock of the log, which can be ahead of that of the machine.
+    pub latest: ArchiveCursor,
 }
 
 /// Why no new cluster was created.
@@ -266,6 +266,6 @@ fn begin(
         cluster: new_cluster.cluster,
         last_log_index: last.map(|last| last.index),
         pending: contents.state.outbox_len(),
-        now: contents.state.now(),
+        latest: crate::state_machine::latest(&contents.state, last),
     })
 }

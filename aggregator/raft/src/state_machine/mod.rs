@@ -37,6 +37,7 @@ pub struct Applied {
 #[derive(Debug, Clone)]
 pub struct SharedState {
     applied: Arc<RwLock<Applied>>,
+    pub(crate) sink: Arc<dyn AlertSink>,
     /// Changes whenever new notifications may be pending.
     notifications_pending: Arc<watch::Sender<u64>>,
     /// The current version of the shared configuration; 0 if there is none.
@@ -90,12 +91,11 @@ impl SharedState {
 type Current = Option<(SnapshotMeta, SnapshotFile)>;
 
 /// Applies committed entries. Each node has one state machine.
-#[expect(missing_debug_implementations, reason = "alert sinks have none")]
+#[derive(Debug)]
 pub struct StateMachine {
     shared: SharedState,
     snapshots: SnapshotFolder,
     current: Arc<RwLock<Current>>,
-    sink: Arc<dyn AlertSink>,
     checksum_interval: Duration,
 }
 
@@ -106,16 +106,17 @@ impl StateMachine {
             Some((contents, file)) => (Applied::from(&contents.meta, contents.state), Some((contents.meta, file))),
             None => (Applied { state: State::default(), last: None, membership: Membership::default() }, None),
         };
-        sink.skip_to(applied.latest());
+        sink.skip_to(latest(&applied.state, applied.last));
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
+            sink,
             notifications_pending: Arc::new(watch::channel(0).0),
             config_version: Arc::new(watch::channel(0).0),
             revocations_version: Arc::new(watch::channel(0).0),
             divergence: snapshots.divergence()?,
         };
         let current = Arc::new(RwLock::new(current));
-        Ok(Self { shared, snapshots, current, sink, checksum_interval: Duration::MAX })
+        Ok(Self { shared, snapshots, current, checksum_interval: Duration::MAX })
     }
 
     /// Sets the interval between state checksums, measured by the log's clock.
@@ -171,12 +172,16 @@ impl Applied {
     fn from(meta: &SnapshotMeta, state: State) -> Self {
         Self { state, last: meta.last_log_id, membership: meta.last_membership.clone() }
     }
+}
 
-    /// Returns a position after all alerts so far, and before all later ones.
-    fn latest(&self) -> ArchiveCursor {
-        let Some(last) = self.last else { return ArchiveCursor::default() };
-        let number = self.state.counters().accepted;
-        ArchiveCursor { received_at: self.state.now(), log_index: last.index, offset: u32::MAX, number }
+/// Returns a position after all alerts up to the entry `last`, and before all later ones.
+pub(crate) fn latest(state: &State, last: Option<LogId>) -> ArchiveCursor {
+    let Some(last) = last else { return ArchiveCursor::default() };
+    ArchiveCursor {
+        received_at: state.now(),
+        log_index: last.index,
+        offset: u32::MAX,
+        number: state.counters().accepted,
     }
 }
 
@@ -196,13 +201,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut replies = Vec::new();
         let mut has_pending = false;
         for entry in entries {
-            while self.sink.is_full() {
+            while self.shared.sink.is_full() {
                 tokio::time::sleep(SINK_POLL_INTERVAL).await;
             }
             let log_index = entry.log_id.index;
             let (reply, records, more_pending) = self.apply_one(entry)?;
             if !records.is_empty() {
-                self.sink.record(log_index, records);
+                self.shared.sink.record(log_index, records);
             }
             has_pending |= more_pending;
             replies.push(reply);
@@ -219,7 +224,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             contents: Some(self.shared.contents()),
             snapshots: self.snapshots.clone(),
             current: self.current.clone(),
-            sink: self.sink.clone(),
+            sink: self.shared.sink.clone(),
         }
     }
 
@@ -229,7 +234,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: Box<SnapshotFile>) -> Result<(), StorageError> {
-        let (snapshots, sink) = (self.snapshots.clone(), self.sink.clone());
+        let (snapshots, sink) = (self.snapshots.clone(), self.shared.sink.clone());
         let install = move || {
             // If this fails, other members have the alerts.
             sink.flush();
@@ -239,7 +244,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (contents, file) =
             installed.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
         let applied = Applied::from(meta, contents.state);
-        self.sink.skip_to(applied.latest());
+        self.shared.sink.skip_to(latest(&applied.state, applied.last));
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
         self.shared.update_versions();
@@ -254,7 +259,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Writes one snapshot of the state at the time when the builder was created, while further entries are applied.
-#[expect(missing_debug_implementations, reason = "alert sinks have none")]
+#[derive(Debug)]
 pub struct SnapshotBuilder {
     contents: Option<Contents>,
     snapshots: SnapshotFolder,

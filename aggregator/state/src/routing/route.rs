@@ -5,10 +5,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use sha1::{Digest as _, Sha1};
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
-use uuid::Uuid;
 
 use crate::{Grouping, Inhibition, SenderKind, Target, TimeInterval, UnixMillis};
 
@@ -267,12 +267,21 @@ fn label(alert: &Alert, name: &str) -> Text {
 
 /// Hash of texts in their order.
 pub(crate) fn key<'a>(texts: impl IntoIterator<Item = &'a str>) -> u128 {
-    let mut bytes = Vec::new();
-    for text in texts {
-        bytes.extend(text.len().to_be_bytes());
-        bytes.extend(text.as_bytes());
-    }
-    Uuid::new_v5(&Uuid::nil(), &bytes).as_u128()
+    hash(0, |hasher| {
+        for text in texts {
+            hasher.update(text.len().to_be_bytes());
+            hasher.update(text);
+        }
+    })
+}
+
+/// Returns the UUID of version 5 for the name that `write` writes. The state stores such keys. Each alert needs five, and
+/// `Uuid::new_v5` does not use the instructions that processors have for SHA-1.
+pub(crate) fn hash(namespace: u128, write: impl FnOnce(&mut Sha1)) -> u128 {
+    let mut hasher = Sha1::new_with_prefix(namespace.to_be_bytes());
+    write(&mut hasher);
+    let bytes = *hasher.finalize().first_chunk().expect("the hash has 20 bytes");
+    uuid::Builder::from_sha1_bytes(bytes).into_uuid().as_u128()
 }
 
 #[cfg(test)]
@@ -409,6 +418,17 @@ mod tests {
         assert_ne!(evaluate("B", "other").unwrap().key, source.key);
         assert_ne!(by(SenderKind::HttpInput, "A", "h").unwrap().key, target.key);
         assert_eq!(evaluate("C", "h"), None);
+    }
+
+    #[test]
+    fn keys_are_those_that_earlier_releases_have_stored() {
+        let namespace = uuid::Uuid::from_u128(7 << 100);
+        let expected = uuid::Uuid::new_v5(&namespace, b"pager").as_u128();
+        assert_eq!(hash(namespace.as_u128(), |hasher| hasher.update("pager")), expected);
+        assert_eq!(
+            key(["a", ""]),
+            uuid::Uuid::new_v5(&uuid::Uuid::nil(), b"\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0").as_u128()
+        );
     }
 
     #[test]

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use sha1::Digest as _;
 use tiercel_alert::{Priority, Text};
-use uuid::Uuid;
 
 use crate::collections::expiring::Expiring;
+use crate::routing::route::hash;
 use crate::{Grouping, StoredAlert, UnixMillis};
 
 /// Limit for entries. One is created with a notification, so the rate limits of the rules bound them too. Beyond the limit
@@ -81,5 +82,5 @@ pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping
 }
 
 fn group_key(receiver: &Text, alert: &StoredAlert) -> u128 {
-    Uuid::new_v5(&Uuid::from_u128(alert.spread_key), receiver.as_bytes()).as_u128()
+    hash(alert.spread_key, |hasher| hasher.update(receiver.as_bytes()))
 }

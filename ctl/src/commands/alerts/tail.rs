@@ -34,6 +34,8 @@ pub(super) async fn tail(client: &Client, arguments: &TailArguments, output: &mu
     warn(&first.warnings);
     let shown = first.alerts.iter().take(arguments.lines);
     print(shown.rev(), output)?;
+    let mut missing = None;
+    warn_of_gap(first.missing, &mut missing);
     let mut head = first.head;
     let mut is_reachable = true;
     loop {
@@ -45,6 +47,7 @@ pub(super) async fn tail(client: &Client, arguments: &TailArguments, output: &mu
                 }
                 is_reachable = true;
                 print(page.alerts.iter().rev(), output)?;
+                warn_of_gap(page.missing, &mut missing);
                 head = page.head.or(head);
             }
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
@@ -67,8 +70,17 @@ async fn newer(client: &Client, arguments: &TailArguments, head: Option<&String>
         let next = super::page(client, &arguments.filters, PAGE_ALERTS_MAX, &position).await?;
         page.alerts.extend(next.alerts);
         page.next_cursor = next.next_cursor;
+        page.missing = page.missing.or(next.missing);
     }
     Ok(page)
+}
+
+/// Warns unless the previous response has said the same.
+fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
+    if let Some(missing) = missing.as_ref().filter(|missing| previous.as_ref() != Some(missing)) {
+        warn(&[format!("some alerts may not be shown: {missing}")]);
+    }
+    *previous = missing;
 }
 
 fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> anyhow::Result<()> {

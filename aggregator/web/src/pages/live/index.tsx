@@ -136,7 +136,7 @@ export function LivePage() {
               )}{" "}
               {skippedAt !== null && (
                 <b class="warn" role="status">
-                  Alerts were skipped, last at {clock(skippedAt)}; the page Alerts has all.
+                  Alerts were skipped, last at {clock(skippedAt)}; search for them on the page Alerts.
                 </b>
               )}
             </p>
