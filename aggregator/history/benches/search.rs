@@ -1,6 +1,6 @@
 //! Duration of searches in a history of a million alerts.
 //!
-//! `cargo bench -p tiercel-history [-- ALERTS]`. The alerts have the fields of Falco's default rules and
+//! `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts have the fields of Falco's default rules and
 //! are spread over 30 days.
 
 #![expect(clippy::print_stdout, reason = "the figures are the result")]
@@ -26,14 +26,15 @@ const ALERTS_PER_ENTRY: usize = 10_000;
 /// Time between the first and the last alert.
 const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Repetitions of each search, with different values.
+/// Repetitions of each search, with different values, unless given as argument.
 const REPETITIONS: u64 = 40;
 
 /// The slowest of twenty searches may take this long.
 const GOAL: Duration = Duration::from_millis(300);
 
 fn main() {
-    let alerts = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(ALERTS);
+    let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
+    let (alerts, repetitions) = (numbers.next().unwrap_or(ALERTS), numbers.next().unwrap_or(REPETITIONS));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let retention = Retention { age_max: Duration::MAX, bytes_max: (250 * alerts).max(1 << 30) };
     let (history, mut writer) = History::open_idle(directory.path(), retention).expect("a new history");
@@ -84,9 +85,9 @@ fn main() {
                 search(&query);
                 began_at.elapsed()
             };
-            let mut durations: Vec<Duration> = (1..=REPETITIONS).map(duration).collect();
+            let mut durations: Vec<Duration> = (1..=repetitions).map(duration).collect();
             durations.sort_unstable();
-            let [median, p95, longest] = [50, 95, 100].map(|part| durations[durations.len() * part / 100 - 1]);
+            let [median, p95, longest] = [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
             println!("{name:<12} {:<60} {median:>8.0?} {p95:>8.0?} {longest:>8.0?}", condition(1));
             is_slow |= p95 > GOAL;
         };
