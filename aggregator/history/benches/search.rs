@@ -87,7 +87,8 @@ fn main() {
             };
             let mut durations: Vec<Duration> = (1..=repetitions).map(duration).collect();
             durations.sort_unstable();
-            let [median, p95, longest] = [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
+            let [median, p95, longest] =
+                [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
             println!("{name:<12} {:<60} {median:>8.0?} {p95:>8.0?} {longest:>8.0?}", condition(1));
             is_slow |= p95 > GOAL;
         };

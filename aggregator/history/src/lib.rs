@@ -24,6 +24,7 @@ mod tests;
 mod trim;
 mod writer;
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -217,8 +218,8 @@ impl AlertSink for History {
         is_overflowing
     }
 
-    fn missing(&self) -> u64 {
-        self.store.unavailable().iter().map(|gap| gap.alerts()).sum()
+    fn missing(&self) -> Vec<Range<u64>> {
+        self.store.unavailable().iter().map(|gap| gap.after.number + 1..gap.through.number + 1).collect()
     }
 }
 

@@ -81,7 +81,7 @@ impl Backend for Store {
     ) -> Result<Option<String>, HistoryError> {
         let blocks = self.blocks();
         let stopped_at = search(&blocks, query, columns, COUNT_TIME_MAX, |_, part, rows| {
-            visit(part, rows);
+            visit(&part, rows);
             Ok(ControlFlow::Continue(()))
         })?;
         let stopped = stopped_at.map(|at| {
@@ -97,10 +97,10 @@ impl Store {
     pub(crate) fn page(&self, query: &Query, time_max: Duration) -> Result<Page, HistoryError> {
         let blocks = self.blocks();
         let mut alerts: Vec<HistoryAlert> = Vec::new();
-        let stopped_at = search(&blocks, query, &[], time_max, |block, _, rows| {
+        let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
             let rows = &rows[rows.len().saturating_sub(query.limit - alerts.len())..];
             if !rows.is_empty() {
-                let found = block.read(|reader| reader.alerts(rows))?;
+                let found = block.read(|reader| reader.alerts_of(part, rows))?;
                 alerts.extend(found.into_iter().flatten().rev().map(|(_, alert)| alert.into()));
             }
             Ok(if alerts.len() < query.limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -131,7 +131,7 @@ fn search(
     query: &Query,
     columns: &[&str],
     time_max: Duration,
-    mut visit: impl FnMut(&Block, &Part, Vec<u32>) -> Result<ControlFlow<()>, HistoryError>,
+    mut visit: impl FnMut(&Block, Part, Vec<u32>) -> Result<ControlFlow<()>, HistoryError>,
 ) -> Result<Option<Cursor>, HistoryError> {
     let started = Instant::now();
     let names: Vec<_> = query.filter.columns().chain(columns.iter().copied()).collect();
@@ -158,7 +158,7 @@ fn search(
         for ((block, oldest), results) in wanted.iter().zip(threads.iter().cycle()) {
             // A panic of the thread ends the process, see `profile.release`.
             if let Some((rows, part)) = results.recv().unwrap_or(Ok(None))?
-                && visit(block, &part, rows)?.is_break()
+                && visit(block, part, rows)?.is_break()
             {
                 break;
             }

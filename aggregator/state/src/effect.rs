@@ -138,9 +138,9 @@ pub trait AlertSink: Send + Sync + 'static {
         true
     }
 
-    /// Number of accepted alerts that it should have, but lacks now.
-    fn missing(&self) -> u64 {
-        0
+    /// The [numbers](Record::number) of the alerts that it should have, but lacks now.
+    fn missing(&self) -> Vec<std::ops::Range<u64>> {
+        Vec::new()
     }
 }
 

@@ -200,14 +200,20 @@ fn last_member_with_the_whole_history_is_not_removed() {
         }
         let leader = bench.leader().await;
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let latest = ArchiveCursor { received_at: tiercel_raft::wall_clock(), log_index: 99, offset: 0, number: 100 };
-        let lose = |id| bench.node(id).history.as_ref().unwrap().skip_to(latest);
-        bench.ids().into_iter().filter(|id| *id != node).for_each(lose);
+        let received_at = tiercel_raft::wall_clock();
+        let lose = |id, number| {
+            let latest = ArchiveCursor { received_at, log_index: 99 + number, offset: 0, number };
+            bench.node(id).history.as_ref().unwrap().skip_to(latest);
+        };
         let remove = Operation::Remove { node, force: false };
-        let error = bench.node(leader).cluster.operate(&ada(), remove.clone()).await.unwrap_err();
-        assert!(error.to_string().contains("still copying the alert history"), "{error}");
+        bench.ids().into_iter().filter(|id| *id != node).for_each(|id| lose(id, 100));
+        for lost in [0, 99] {
+            lose(node, lost);
+            let error = bench.node(leader).cluster.operate(&ada(), remove.clone()).await.unwrap_err();
+            assert!(error.to_string().contains("has alerts that no remaining voter has copied yet"), "{error}");
+        }
         // Alerts that no member has are no reason to keep one.
-        lose(node);
+        lose(node, 100);
         bench.operate(leader, remove).await;
     });
 }

@@ -90,7 +90,7 @@ impl AlertSink for DrivenHistory {
         self.history.skip_to(latest);
     }
 
-    fn missing(&self) -> u64 {
+    fn missing(&self) -> Vec<std::ops::Range<u64>> {
         self.history.missing()
     }
 

@@ -328,7 +328,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
             let output = run(seed);
             println!("{}", line(&output));
             if !output.status.success() {
-                let text = String::from_utf8_lossy(&output.stderr).into_owned();
+                // `timeout` prints nothing, and exits with 124.
+                let text = format!("{}seed {seed}: {}", String::from_utf8_lossy(&output.stderr), output.status);
                 failed.lock().unwrap().insert(seed, text);
             }
         }

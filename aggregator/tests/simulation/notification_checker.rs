@@ -32,7 +32,7 @@ pub(super) struct NotificationChecker {
 
 /// What a person tells apart: the same on two resources needs two investigations.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Subject {
+pub(super) struct Subject {
     rule: Text,
     command: String,
     resource: String,
@@ -166,7 +166,7 @@ impl NotificationChecker {
 }
 
 impl Subject {
-    fn of(alert: &Alert) -> Self {
+    pub(super) fn of(alert: &Alert) -> Self {
         let text = |name| alert.field(name).map(ToString::to_string);
         let resource = match (text("k8s.ns.name"), text("container.name")) {
             (Some(namespace), _) => format!("{namespace}/cart"),

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::agent::RULES;
 use super::invariant_checker::InvariantChecker;
 use super::lan::Lan;
+use super::notification_checker::Subject;
 use super::up_to;
 
 /// Longest time between two actions.
@@ -53,8 +54,8 @@ pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {
-    let command = finding.alert.field("proc.cmdline").unwrap();
-    let note = format!("{} on {}: {command}", finding.alert.rule, finding.resource).into();
+    // A notification about a further replica also names its node, but the finding is that of the whole workload.
+    let note = Subject::of(&finding.alert).to_string().into();
     let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);
     let status = NewStatus::Acknowledged { note, idle_timeout_ms };
     UserAction::SetStatus { fingerprints: vec![finding.fingerprint.0], status }

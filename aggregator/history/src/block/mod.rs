@@ -342,20 +342,36 @@ impl Reader {
     /// Reads these columns, and those that they refer to.
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
         let keys = self.cursors()?.into_iter().map(|cursor| Cursor::from(cursor).key()).collect();
-        let first_text = if names.contains(&OUTPUT) { Property::Output as usize } else { usize::MAX };
-        let mut columns = Vec::new();
-        for index in 0..self.header.columns.len().max(PROPERTIES.len()) {
-            let (name, section) = self.header.columns.get(index).cloned().ok_or_else(|| invalid("no column"))?;
-            let is_read = index >= first_text || names.contains(&&*name);
-            columns.push((name, if is_read { self.section(section)? } else { Vec::new() }));
+        let columns = self.header.columns.iter().map(|(name, _)| (name.clone(), Vec::new())).collect();
+        self.add_columns(Part { keys, alerts: Vec::new(), columns }, names)
+    }
+
+    fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
+        if part.columns.len() < PROPERTIES.len() {
+            return Err(invalid("no column"));
         }
-        Ok(Part { keys, alerts: Vec::new(), columns })
+        let first_text = if names.contains(&OUTPUT) { Property::Output as usize } else { usize::MAX };
+        for (index, (name, bytes)) in part.columns.iter_mut().enumerate() {
+            if bytes.is_empty() && (index >= first_text || names.contains(&&**name)) {
+                *bytes = self.section(self.header.columns.get(index).ok_or_else(|| invalid("no column"))?.1)?;
+            }
+        }
+        Ok(part)
     }
 
     /// Returns the alerts in these rows, which are in ascending order.
     pub(crate) fn alerts(&mut self, rows: &[u32]) -> io::Result<Vec<(ArchiveCursor, ArchiveAlert)>> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let part = self.part(&[])?;
+        self.alerts_of(part, rows)
+    }
+
+    /// The same, without reading the columns again that a search has read of this block.
+    pub(crate) fn alerts_of(&mut self, part: Part, rows: &[u32]) -> io::Result<Vec<(ArchiveCursor, ArchiveAlert)>> {
         let Some(last) = rows.last() else { return Ok(Vec::new()) };
-        let part = self.part(&[OUTPUT, "source", columns::FINGERPRINT])?;
+        let part = self.add_columns(part, &[OUTPUT, "source", columns::FINGERPRINT])?;
         let columns = part.cells();
         let mut fields: Vec<(Text, _)> =
             part.columns.iter().map(|(name, _)| name.as_str().into()).zip(&columns).collect();

@@ -259,7 +259,7 @@ impl Cluster {
             return Err(OperationError::rejected(objection, hint));
         }
         if !force && self.would_lose_alerts(&before, &after).await {
-            let reason = "all remaining voters are still copying the alert history";
+            let reason = "its history has alerts that no remaining voter has copied yet";
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
         }
@@ -272,13 +272,17 @@ impl Cluster {
         Ok(strength)
     }
 
-    /// Whether a running voter that is removed lacks fewer alerts than each one that remains.
+    /// Whether a running voter that is removed has alerts that each remaining one lacks.
     async fn would_lose_alerts(&self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> bool {
         let statuses = probe_peers(&self.inner.peers, others(&self.inner.raft, self.node()).await).await;
         let others = statuses.into_iter().filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
-        let missing: BTreeMap<_, _> = others.chain([(self.node(), self.inner.state.sink.missing())]).collect();
-        let fewest = |nodes: &BTreeSet<NodeId>| nodes.iter().filter_map(|node| missing.get(node)).min();
-        fewest(before) < fewest(after) && fewest(before).is_some()
+        let gaps: BTreeMap<_, _> = others.chain([(self.node(), self.inner.state.sink.missing())]).collect();
+        let have = |nodes: &BTreeSet<NodeId>, alert: u64| {
+            nodes.iter().filter_map(|node| gaps.get(node)).any(|gaps| !gaps.iter().any(|gap| gap.contains(&alert)))
+        };
+        // The answer can only change where a gap begins or ends.
+        let mut alerts = gaps.values().flatten().flat_map(|gap| [gap.start, gap.end]);
+        alerts.any(|alert| have(before, alert) && !have(after, alert))
     }
 
     /// Returns ID and name of a member for the audit log, which outlasts it.

@@ -2,6 +2,7 @@
 //! releases exchange it during an upgrade.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::protocol::types::NodeId;
@@ -80,9 +81,9 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
-    /// Accepted alerts that its history lacks.
+    /// The numbers of the accepted alerts that its history lacks.
     #[serde(default)]
-    pub missing_alerts: u64,
+    pub missing_alerts: Vec<Range<u64>>,
     /// Set if the node exports the counters of alerts.
     #[serde(default)]
     pub exporter: Option<ExporterClaim>,
