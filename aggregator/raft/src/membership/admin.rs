@@ -258,7 +258,7 @@ impl Cluster {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
-        if !force && self.would_lose_alerts(&before, &after).await {
+        if !force && self.would_lose_alerts(before, &after).await {
             let reason = "its history has alerts that no remaining voter has copied yet";
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
