@@ -178,7 +178,8 @@ impl Process<'_> {
             ConnectionEvent::Connected => Input::Connected,
             ConnectionEvent::Disconnected => Input::Disconnected { jitter: Jitter::from_bits(rand::random()) },
             ConnectionEvent::Answer(stream, answer) => {
-                match understand(stream, answer.inspect_err(|error| self.rejected(error))) {
+                self.agent.checker.log(format!("{} got for {:?}: {answer:?}", self.agent.name, stream.lane));
+                match understand(stream, answer) {
                     Ok(input) => input,
                     Err(violation) => {
                         return self.agent.checker.report_violation(format!("{}: {violation}", self.agent.name));
@@ -191,10 +192,6 @@ impl Process<'_> {
         }
         let commands = self.uplink.handle(input, now);
         commands.into_iter().for_each(|command| self.carry_out(command, now));
-    }
-
-    fn rejected(&self, error: &ProposeError) {
-        self.agent.checker.log(format!("{} was rejected: {error}", self.agent.name));
     }
 
     fn carry_out(&mut self, command: Command, now: Instant) {

@@ -163,6 +163,11 @@ enum Phase {
 struct Window {
     sent: VecDeque<(StreamId, Sequence)>,
     paused_until: Option<Instant>,
+    /// Batches without a response, also those that were given up after a rejection.
+    unanswered: usize,
+    /// Those of them that were sent before the last ack arrived. While the leader changes, such a batch can reach the log
+    /// before the acked one, so the sequence that its rejection expects may be out of date.
+    older_than_ack: usize,
 }
 
 impl Window {
@@ -201,7 +206,9 @@ impl StateMachine {
             }
             Input::Disconnected { jitter } => self.disconnected(jitter, now),
             Input::Sent { stream, end } => {
-                self.lanes[stream.lane.index()].sent.push_back((stream, end));
+                let window = &mut self.lanes[stream.lane.index()];
+                window.sent.push_back((stream, end));
+                window.unanswered += 1;
                 Vec::new()
             }
             Input::Acked { stream, through } => self.acked(stream, through, now),
@@ -294,7 +301,9 @@ impl StateMachine {
         if let Phase::Connected { progress_at, .. } = &mut self.phase {
             *progress_at = now;
         }
-        let sent = &mut self.lanes[stream.lane.index()].sent;
+        let Window { sent, unanswered, older_than_ack, .. } = &mut self.lanes[stream.lane.index()];
+        *unanswered = unanswered.saturating_sub(1);
+        *older_than_ack = *unanswered;
         while sent.front().is_some_and(|(front, end)| *front == stream && *end <= through.plus(1)) {
             sent.pop_front();
         }
@@ -310,6 +319,9 @@ impl StateMachine {
         now: Instant,
     ) -> Vec<Command> {
         let window = &mut self.lanes[lane.index()];
+        let expected = expected.filter(|_| window.older_than_ack == 0);
+        window.older_than_ack = window.older_than_ack.saturating_sub(1);
+        window.unanswered = window.unanswered.saturating_sub(1);
         // An empty window means that this batch was sent before the first rejection arrived.
         let Some((oldest, _)) = window.sent.front().copied() else {
             return Vec::new();

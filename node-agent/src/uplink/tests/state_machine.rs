@@ -309,6 +309,46 @@ fn expected_sequence_is_applied_before_the_lane_continues() {
 }
 
 #[test]
+fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() {
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent important
+         1ms unsent
+         1ms ack important 10
+         2ms rejected important 0 1
+         2ms rejected important 0 1
+         60ms unsent important
+         60ms unsent
+         61ms rejected important 0 1
+         120ms unsent important
+         120ms unsent
+         121ms rejected important 0 1",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send important 1..11
+            0ms send important 11..21
+            0ms send important 21..31
+            0ms send important 31..41
+            1ms ack important 10
+            2ms rewind important
+            60ms send important 1..11
+            60ms send important 11..21
+            60ms send important 21..31
+            60ms send important 31..41
+            61ms rewind important
+            120ms send important 1..11
+            120ms send important 11..21
+            120ms send important 21..31
+            120ms send important 31..41
+            121ms expect important 1
+            121ms rewind important
+        "#]],
+    );
+}
+
+#[test]
 fn aggregator_without_acks_is_disconnected() {
     check(
         "0ms tick
