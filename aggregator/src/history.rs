@@ -1,5 +1,6 @@
 //! Keeps the history of this node complete: copies what it lacks from the other members, and compares it with theirs.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -90,12 +91,11 @@ struct Keeper<M> {
 /// What the checks of all blocks have found.
 #[derive(Debug, Default)]
 struct Passes {
-    /// The first difference and failure of the pass in progress, and how far it has come.
     current: Check,
     /// It stands until a pass has compared all blocks with all members.
     difference: Option<String>,
-    /// Of the previous pass, and how many passes in a row had one.
-    failure: Option<(String, u32)>,
+    /// The members that the previous pass has not reached: why, and whether the pass before it has not either.
+    failures: BTreeMap<u64, (String, bool)>,
 }
 
 impl<M: Members> Keeper<M> {
@@ -112,13 +112,12 @@ impl<M: Members> Keeper<M> {
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
         if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
-            match self.replica.check(self.passes.current.through).await? {
-                Some(check) => self.passes.add(check),
-                None => self.check_at = Instant::now() + self.passes.finish(self.check_interval),
+            if !self.replica.check_next(&mut self.passes.current).await? {
+                self.check_at = Instant::now() + self.passes.finish(self.check_interval);
             }
             pause = if reason.is_none() { CHECK_PAUSE } else { pause };
         }
-        match reason.or_else(|| self.passes.problem()) {
+        match reason.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others())) {
             Some(reason) => self.cluster.components().set(COMPONENT, State::Degraded, &reason),
             None => self.cluster.components().set(COMPONENT, State::Ok, ""),
         }
@@ -145,30 +144,22 @@ impl<M: Members> Keeper<M> {
 }
 
 impl Passes {
-    fn add(&mut self, Check { through, difference, failure }: Check) {
-        if let Some(difference) = difference.filter(|_| self.current.difference.is_none()) {
-            warn!(difference, "history differs from that of another member");
-            self.current.difference = Some(difference);
-        }
-        self.current.through = through;
-        self.current.failure = self.current.failure.take().or(failure);
-    }
-
     /// Returns the pause before the next pass.
     fn finish(&mut self, interval: Duration) -> Duration {
-        let Check { difference, failure, .. } = std::mem::take(&mut self.current);
-        self.difference = difference.or(self.difference.take().filter(|_| failure.is_some()));
-        self.failure = failure.map(|reason| (reason, self.failure.as_ref().map_or(1, |(_, passes)| passes + 1)));
-        if self.failure.is_some() { interval.min(REPEAT_PAUSE) } else { interval }
+        let Check { difference, failures, .. } = std::mem::take(&mut self.current);
+        self.difference = difference.or(self.difference.take().filter(|_| !failures.is_empty()));
+        let with_recurrence = |(node, reason)| (node, (reason, self.failures.contains_key(&node)));
+        self.failures = failures.into_iter().map(with_recurrence).collect();
+        if self.failures.is_empty() { interval } else { interval.min(REPEAT_PAUSE) }
     }
 
-    fn problem(&self) -> Option<String> {
+    fn problem(&self, members: &[u64]) -> Option<String> {
         let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
-        match (self.current.difference.as_ref().or(self.difference.as_ref()), &self.failure) {
-            (Some(difference), _) => Some(format!("{difference}; {hint}")),
-            (None, Some((reason, 2..))) => Some(format!("it is not compared with all members: {reason}")),
-            (None, _) => None,
+        if let Some(difference) = self.current.difference.as_ref().or(self.difference.as_ref()) {
+            return Some(format!("{difference}; {hint}"));
         }
+        let (reason, _) = members.iter().filter_map(|node| self.failures.get(node)).find(|(_, recurs)| *recurs)?;
+        Some(format!("it is not compared with all members: {reason}"))
     }
 }
 
@@ -179,18 +170,20 @@ mod tests {
     #[test]
     fn pass_that_lacks_a_member_clears_no_difference_and_is_reported_if_it_recurs() {
         let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
-        let mut pass = |difference: Option<&str>, failure: Option<&str>| {
-            let [difference, failure] = [difference, failure].map(|text| text.map(str::to_owned));
-            passes.add(Check { difference, failure, ..Check::default() });
-            passes.add(Check::default());
+        let mut pass = |difference: Option<&str>, down: Option<u64>| {
+            passes.current.difference = difference.map(str::to_owned);
+            passes.current.failures.extend(down.map(|node| (node, "down".to_owned())));
             let pause = passes.finish(interval);
-            (pause, passes.problem().and_then(|it| it.split(';').next().map(str::to_owned)).unwrap_or_default())
+            (pause, passes.problem(&[2, 3]).and_then(|it| it.split(';').next().map(str::to_owned)).unwrap_or_default())
         };
         assert_eq!(pass(Some("other"), None), (interval, "other".into()));
-        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, "other".into()));
+        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "other".into()));
         assert_eq!(pass(None, None), (interval, String::new()));
-        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, String::new()));
-        assert_eq!(pass(None, Some("down")), (REPEAT_PAUSE, "it is not compared with all members: down".into()));
+        assert_eq!(pass(None, Some(3)), (REPEAT_PAUSE, String::new()));
+        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, String::new()), "a rolling restart");
+        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "it is not compared with all members: down".into()));
         assert_eq!(pass(None, None), (interval, String::new()));
+        pass(None, Some(4));
+        assert_eq!(pass(None, Some(4)), (REPEAT_PAUSE, String::new()), "it was removed");
     }
 }

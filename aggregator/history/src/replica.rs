@@ -23,8 +23,6 @@ const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
 /// A page for more than a thousand alerts has this much for each: twice the usual size.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
-const NOT_APPLIED: &str = "it has not applied these alerts yet";
-
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
     /// Their node IDs.
@@ -40,7 +38,7 @@ pub trait Members: Send + Sync {
 /// New variants must be appended: members of two releases talk to each other.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Request {
-    /// The oldest block that overlaps the span.
+    /// The oldest block that overlaps the span. This and the next yield `None` if the member has not applied it yet.
     OldestBlock(Span),
     /// The newest blocks that overlap the span, oldest first.
     NewestBlocks(Span),
@@ -68,15 +66,15 @@ pub enum Repair {
     },
 }
 
-/// The result of checking one block.
+/// What a pass over the blocks has found so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Check {
-    /// Where the block ends.
+    /// Where the last checked block ends.
     pub through: ArchiveCursor,
-    /// A difference that the retention does not explain.
+    /// The first difference that the retention does not explain.
     pub difference: Option<String>,
-    /// Why the block was not compared with some member.
-    pub failure: Option<String>,
+    /// The members that have not responded, and why. The pass does not ask them again.
+    pub failures: BTreeMap<u64, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -109,14 +107,15 @@ impl<M: Members> Replica<M> {
             for node in others.clone() {
                 match self.ask_for_blocks(node, Request::NewestBlocks(gap), gap).await {
                     // Another member may have evicted less.
-                    Ok(blocks) if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) => {
+                    Ok(Some(blocks)) if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) => {
                         found = blocks;
                         break;
                     }
-                    Ok(blocks) if found.is_empty() => found = blocks,
-                    Ok(_) => {}
+                    Ok(Some(blocks)) if found.is_empty() => found = blocks,
+                    Ok(Some(_)) => {}
+                    Ok(None) => failure = Some(not_applied(node)),
                     Err(reason) => {
-                        others.retain(|other| *other != node || reason.ends_with(NOT_APPLIED));
+                        others.retain(|other| *other != node);
                         failure = Some(reason);
                     }
                 }
@@ -133,8 +132,9 @@ impl<M: Members> Replica<M> {
         })
     }
 
-    /// Verifies the first block after a position, and compares it with the other members. Returns `None` after the last block.
-    pub async fn check(&self, after: ArchiveCursor) -> Result<Option<Check>, HistoryError> {
+    /// Verifies the next block of a pass, and compares it with the other members. Returns false if there is none.
+    pub async fn check_next(&self, check: &mut Check) -> Result<bool, HistoryError> {
+        let after = check.through;
         let verify = move |store: &Store| {
             // The last block grows, so it is not checked again for its new alerts.
             let Some(block) =
@@ -152,19 +152,23 @@ impl<M: Members> Replica<M> {
             let own = if block.summary.rows == 0 { None } else { digest(&[&block], span)? };
             Ok(Some((block.span().through, span, own)))
         };
-        let Some((through, span, own)) = self.on_store(verify).await? else { return Ok(None) };
-        let mut check = Check { through, ..Check::default() };
-        for node in self.members.others().into_iter().filter(|_| own.is_some()) {
+        let Some((through, span, own)) = self.on_store(verify).await? else { return Ok(false) };
+        check.through = through;
+        let mut others = self.members.others();
+        others.retain(|node| own.is_some() && !check.failures.contains_key(node));
+        for node in others {
             match self.ask::<Option<(u64, u64)>>(node, Request::Digest(span)).await {
-                Ok(Some(other)) if Some(other) != own => {
+                Ok(Some(other)) if Some(other) != own && check.difference.is_none() => {
                     let alerts = Span::describe(&[span]).unwrap_or_default();
-                    check.difference = Some(format!("it has {alerts}, but node {node} has {} other ones", other.0));
+                    let difference = format!("it has {alerts}, but node {node} has {} other ones", other.0);
+                    tracing::warn!(difference, "history differs from that of another member");
+                    check.difference = Some(difference);
                 }
                 Ok(_) => {}
-                Err(reason) => check.failure = Some(reason),
+                Err(reason) => drop(check.failures.insert(node, reason)),
             }
         }
-        Ok(Some(check))
+        Ok(true)
     }
 
     /// Returns the next alerts after a position, also those that only other members have. Fails rather than skipping a gap
@@ -182,7 +186,8 @@ impl<M: Members> Replica<M> {
                     break;
                 }
                 match self.ask_for_blocks(node, Request::OldestBlock(page.span), page.span).await {
-                    Ok(blocks) => {
+                    Ok(None) => failure = Some(not_applied(node)),
+                    Ok(Some(blocks)) => {
                         page.span.through = blocks.iter().fold(page.span.through, |end, it| end.min(it.span().through));
                         page = self.members.blocking(move || page.add(&blocks)).await?;
                     }
@@ -222,14 +227,19 @@ impl<M: Members> Replica<M> {
         decoded.map_err(|error| format!("failed to ask node {node}: {error}"))
     }
 
-    async fn ask_for_blocks(&self, node: u64, request: Request, span: Span) -> Result<Vec<Arc<Block>>, String> {
-        let blocks = self.ask::<Vec<Bytes>>(node, request).await?.into_iter().map(|it| Block::decode(it).map(Arc::new));
+    async fn ask_for_blocks(&self, node: u64, request: Request, span: Span) -> Result<Option<Vec<Arc<Block>>>, String> {
+        let Some(blocks) = self.ask::<Option<Vec<Bytes>>>(node, request).await? else { return Ok(None) };
+        let blocks = blocks.into_iter().map(|it| Block::decode(it).map(Arc::new));
         let blocks: Vec<_> =
             blocks.collect::<Result<_, _>>().map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
         let is_valid = blocks.iter().all(|block| block.span().overlaps(span))
             && blocks.is_sorted_by(|left, right| left.span().through <= right.span().after);
-        if is_valid { Ok(blocks) } else { Err(format!("node {node} sent other alerts than requested")) }
+        if is_valid { Ok(Some(blocks)) } else { Err(format!("node {node} sent other alerts than requested")) }
     }
+}
+
+fn not_applied(node: u64) -> String {
+    format!("node {node} has not applied these alerts yet")
 }
 
 /// The first alerts of a span, from the blocks of several members.
@@ -329,8 +339,6 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
             found.insert(block.span(), encoded);
         }
     }
-    if found.is_empty() && head < span.through && head.number != span.through.number {
-        return Err(NOT_APPLIED.to_owned());
-    }
-    encoded(postcard::to_stdvec(&found.into_values().collect::<Vec<_>>()))
+    let is_applied = !found.is_empty() || head >= span.through || head.number == span.through.number;
+    encoded(postcard::to_stdvec(&is_applied.then(|| found.into_values().collect::<Vec<_>>())))
 }

@@ -172,10 +172,9 @@ impl Store {
     pub(crate) fn update_totals(&self) {
         let bytes =
             self.segments.list().iter().map(|segment| segment.bytes).sum::<u64>() + lock(&self.series).file_bytes;
+        let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
-        let gaps = self.segments.retention.gaps_between(blocks.iter().map(|block| block.span()).chain([recent.span()]));
-        let missing = gaps.iter().map(|gap| gap.alerts()).sum();
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>() + recent.cursors().len() as u64;
         let newest = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest);
         let head = recent.cursors().last().copied().or(newest).map(Cursor::from);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
-use crate::{Members, Repair, Replica};
+use crate::{Check, Members, Repair, Replica};
 
 /// Other members; those without a store do not respond.
 #[derive(Clone, Default)]
@@ -82,15 +82,14 @@ fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<St
     }
 }
 
+fn check(replica: &Replica<Others>) -> Check {
+    let mut check = Check::default();
+    while run(replica.check_next(&mut check)).unwrap() {}
+    check
+}
+
 fn difference(replica: &Replica<Others>) -> Option<String> {
-    let mut after = ArchiveCursor::default();
-    loop {
-        let check = run(replica.check(after)).unwrap()?;
-        if check.difference.is_some() {
-            return check.difference;
-        }
-        after = check.through;
-    }
+    check(replica).difference
 }
 
 #[test]
@@ -121,7 +120,10 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
     let (directory, behind) = store_with(&ten()[..5], 5);
     let behind = (directory, Arc::new(behind));
     assert!(
-        archive(&replica(&own, &[Some(&behind)]), 1_000).1.unwrap().ends_with("it has not applied these alerts yet")
+        archive(&replica(&own, &[Some(&behind)]), 1_000)
+            .1
+            .unwrap()
+            .ends_with("node 1 has not applied these alerts yet")
     );
 
     let lost = replica(&own, &[Some(&other)]);
@@ -177,9 +179,9 @@ fn check_finds_damage_that_no_search_has_read_and_the_block_is_copied_again() {
 #[test]
 fn check_says_which_member_it_could_not_compare() {
     let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
-    let failure = |others: &[_]| run(replica(&own, others).check(ArchiveCursor::default())).unwrap().unwrap().failure;
-    assert_eq!(failure(&[Some(&other)]), None);
-    assert_eq!(failure(&[None, Some(&other)]).as_deref(), Some("failed to ask node 1: it is down"));
+    let failures = |others: &[_]| check(&replica(&own, others)).failures;
+    assert_eq!(failures(&[Some(&other)]), [].into());
+    assert_eq!(failures(&[None, Some(&other)]), [(1, "failed to ask node 1: it is down".into())].into());
 }
 
 #[test]

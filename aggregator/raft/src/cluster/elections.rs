@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::protocol::peer_info::PeerInfo;
 use crate::protocol::types::{NodeId, RaftMetrics, Vote};
 use crate::quorum::majority;
-use crate::transport::probe::probe_peers_within;
+use crate::transport::probe::probe_peers_with;
 
 /// The last message of a leader reaches the followers at slightly different times. This part of the lease allows for
 /// the difference: 50 ms by default.
@@ -93,7 +93,8 @@ impl Cluster {
         let membership = metrics.membership_config.membership();
         let others = membership.voter_ids().filter(|node| *node != metrics.id);
         let others = others.filter_map(|node| Some((node, membership.get_node(&node)?.clone()))).collect();
-        let statuses = probe_peers_within(&self.inner.peers, others, timeout).await;
+        let statuses =
+            probe_peers_with(&self.inner.peers, others, &self.inner.peers.peer_info_request(), timeout).await;
         let statuses = statuses.into_iter().filter(|(_, status)| status.takes_part());
         Survey {
             node: metrics.id,

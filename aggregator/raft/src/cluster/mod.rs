@@ -229,7 +229,7 @@ impl Cluster {
             quarantine: divergence.quarantine_reason().map(str::to_owned),
             backups: self.own_backups(),
             components: self.components().all(),
-            missing_alerts: self.inner.state.sink.missing(),
+            missing_alerts: request.with_history.then(|| self.inner.state.sink.missing()),
             exporter: self.exporter_claim(),
         }
     }

@@ -51,8 +51,7 @@ impl Cluster {
         }
         let mut nodes = probe_peers(&self.inner.peers, others).await;
         let why_not_formed = status.members.is_empty().then(|| self.why_not_formed(&nodes));
-        let local_node = &self.inner.peers.local_node;
-        let own = self.peer_info(&PeerInfoRequest { node: by, disk: local_node.disk, cluster: local_node.cluster() });
+        let own = self.peer_info(&PeerInfoRequest { node: by, ..self.inner.peers.peer_info_request() });
         nodes.insert(by, PeerStatus { response: Ok(own.clone()), round_trip: Duration::ZERO, clock_skew_ms: 0 });
         if let Some(warning) = why_not_formed {
             return HealthReport { by, nodes, majority: 0, voters: BTreeSet::new(), warnings: vec![warning] };

@@ -1,15 +1,17 @@
 //! Cluster operations for operators. Any member accepts them, and the leader applies them one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::protocol::join_token::JoinToken;
 use crate::protocol::operation::{OperateRequest, Operation, OperationError, Outcome};
+use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::{Member, NodeId};
 use crate::quorum;
-use crate::transport::probe::{others, probe_peers};
+use crate::transport::probe::{RESPONSE_TIMEOUT, others, probe_peers, probe_peers_with};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
@@ -251,14 +253,19 @@ impl Cluster {
         after: BTreeSet<NodeId>,
         force: bool,
     ) -> Result<String, OperationError> {
-        let mut alive = self.alive().await;
-        alive.insert(self.node());
+        let (peers, members) = (&self.inner.peers, others(&self.inner.raft, self.node()).await);
+        let request = PeerInfoRequest { with_history: true, ..peers.peer_info_request() };
+        let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
+        let alive = statuses.iter().filter(|(_, status)| status.takes_part()).map(|(node, _)| *node);
+        let alive = alive.chain([self.node()]).collect();
         let objection = quorum::objection(&after, &alive);
         if let Some(objection) = objection.as_ref().filter(|_| !force) {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
-        if !force && self.would_lose_alerts(before, &after).await {
+        let gaps = statuses.into_iter().filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
+        let gaps = gaps.chain([(self.node(), Some(self.inner.state.sink.missing()))]).collect();
+        if !force && would_lose_alerts(&gaps, before, &after) {
             let reason = "its history has alerts that no remaining voter has copied yet";
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
@@ -270,19 +277,6 @@ impl Cluster {
         let after = format!("voters {described}");
         self.record(by, Change { before: before.into(), after: after.into(), ..change }).await;
         Ok(strength)
-    }
-
-    /// Whether a running voter that is removed has alerts that each remaining one lacks.
-    async fn would_lose_alerts(&self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> bool {
-        let statuses = probe_peers(&self.inner.peers, others(&self.inner.raft, self.node()).await).await;
-        let others = statuses.into_iter().filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
-        let gaps: BTreeMap<_, _> = others.chain([(self.node(), self.inner.state.sink.missing())]).collect();
-        let have = |nodes: &BTreeSet<NodeId>, alert: u64| {
-            nodes.iter().filter_map(|node| gaps.get(node)).any(|gaps| !gaps.iter().any(|gap| gap.contains(&alert)))
-        };
-        // The answer can only change where a gap begins or ends.
-        let mut alerts = gaps.values().flatten().flat_map(|gap| [gap.start, gap.end]);
-        alerts.any(|alert| have(before, alert) && !have(after, alert))
     }
 
     /// Returns ID and name of a member for the audit log, which outlasts it.
@@ -324,6 +318,22 @@ impl Cluster {
     }
 }
 
+/// Whether a voter that is removed may have alerts that no remaining one is known to have. `gaps` has the numbers of the
+/// alerts that each running member lacks, or `None` if it does not tell them.
+fn would_lose_alerts(
+    gaps: &BTreeMap<NodeId, Option<Vec<Range<u64>>>>,
+    before: &BTreeSet<NodeId>,
+    after: &BTreeSet<NodeId>,
+) -> bool {
+    let has = |node: &NodeId, alert: u64, if_untold: bool| {
+        gaps.get(node).is_some_and(|it| it.as_ref().map_or(if_untold, |it| !it.iter().any(|gap| gap.contains(&alert))))
+    };
+    // The answer can only change where a gap begins or ends.
+    gaps.values().flatten().flatten().flat_map(|gap| [gap.start, gap.end]).any(|alert| {
+        before.difference(after).any(|node| has(node, alert, true)) && !after.iter().any(|node| has(node, alert, false))
+    })
+}
+
 pub(crate) fn unknown_node(node: NodeId) -> OperationError {
     OperationError::rejected(
         format!("there is no node {node} in the cluster"),
@@ -343,5 +353,36 @@ pub(crate) fn written(result: Written) -> Result<(), OperationError> {
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)) | RaftError::Fatal(_)) => {
             Err(OperationError::Unknown)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 3 is removed. A node is described by its only gap, or as `old` or `down`.
+    fn loses(nodes: [&str; 3]) -> bool {
+        let gap = |text: &str| text.split_once("..").map(|(start, end)| start.parse().unwrap()..end.parse().unwrap());
+        let running = (1..).zip(nodes).filter(|(_, text)| *text != "down");
+        let gaps = running.map(|(node, text)| (node, (text != "old").then(|| gap(text).into_iter().collect())));
+        would_lose_alerts(&gaps.collect(), &[1, 2, 3].into(), &[1, 2].into())
+    }
+
+    #[test]
+    fn removal_is_refused_for_the_alerts_that_members_lack_and_not_for_their_number() {
+        assert!(loses(["50..60", "50..60", "1..41"]));
+        assert!(loses(["1..41", "40..60", ""]), "alert 40");
+        assert!(loses(["1..41", "1..41", "1..40"]), "alert 40");
+        assert!(!loses(["1..41", "41..60", ""]));
+        assert!(!loses(["5..9", "5..9", "1..41"]), "no member has them");
+    }
+
+    #[test]
+    fn member_that_does_not_tell_its_gaps_is_not_relied_on() {
+        assert!(loses(["1..41", "old", ""]));
+        assert!(loses(["1..41", "down", ""]));
+        assert!(loses(["1..41", "1..41", "old"]));
+        assert!(!loses(["", "old", "old"]));
+        assert!(!loses(["1..41", "1..41", "down"]), "a failed member must be replaced");
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::membership::admin::{unknown_node, written};
 use crate::protocol::operation::{OperationError, Outcome};
-use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::types::{Member, NodeId};
 use crate::quorum;
 use openraft::ChangeMembers;
@@ -83,8 +82,7 @@ impl Cluster {
     }
 
     async fn find_responder(&self, node: NodeId, member: &Member, address: &str) -> Responder {
-        let local_node = &self.inner.peers.local_node;
-        let request = PeerInfoRequest { node: local_node.node, disk: local_node.disk, cluster: local_node.cluster() };
+        let request = self.inner.peers.peer_info_request();
         match self.inner.peers.probe(address, &request, RESPONSE_TIMEOUT).await {
             Ok((found, _)) if found.node == node && found.disk == member.disk => Responder::Itself,
             Ok((found, _)) => Responder::Another(found.node),

@@ -19,6 +19,9 @@ pub(crate) struct PeerInfoRequest {
     pub(crate) node: NodeId,
     pub(crate) disk: Uuid,
     pub(crate) cluster: Option<Uuid>,
+    /// Asks for [`PeerInfo::missing_alerts`], for which the node has to wait for its history.
+    #[serde(default)]
+    pub(crate) with_history: bool,
 }
 
 /// Status of the responding node.
@@ -81,9 +84,9 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
-    /// The numbers of the accepted alerts that its history lacks.
+    /// The numbers of the accepted alerts that its history lacks; `None` unless they were requested, and from earlier releases.
     #[serde(default)]
-    pub missing_alerts: Vec<Range<u64>>,
+    pub missing_alerts: Option<Vec<Range<u64>>>,
     /// Set if the node exports the counters of alerts.
     #[serde(default)]
     pub exporter: Option<ExporterClaim>,

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use tiercel_proto::error::WireError;
 
 /// How long a member may take to respond. This also limits how long a restarted node waits before it takes part.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Result of the last probe of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,18 +56,23 @@ pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member
 
 /// Probes all these members at the same time.
 pub(crate) async fn probe_peers(peers: &Peers, members: BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, PeerStatus> {
-    probe_peers_within(peers, members, RESPONSE_TIMEOUT).await
+    probe_peers_with(peers, members, &peers.peer_info_request(), RESPONSE_TIMEOUT).await
 }
 
-/// Like [`probe_peers`], with another timeout.
-pub(crate) async fn probe_peers_within(
+impl Peers {
+    pub(crate) fn peer_info_request(&self) -> PeerInfoRequest {
+        let local = &self.local_node;
+        PeerInfoRequest { node: local.node, disk: local.disk, cluster: local.cluster(), with_history: false }
+    }
+}
+
+/// Like [`probe_peers`], with another request or timeout.
+pub(crate) async fn probe_peers_with(
     peers: &Peers,
     members: BTreeMap<NodeId, Member>,
+    request: &PeerInfoRequest,
     timeout: Duration,
 ) -> BTreeMap<NodeId, PeerStatus> {
-    let local_node = &peers.local_node;
-    let request = PeerInfoRequest { node: local_node.node, disk: local_node.disk, cluster: local_node.cluster() };
-    let request = &request;
     join_all(members.into_iter().map(|(node, member)| async move {
         let answer = peers.probe(&member.raft, request, timeout).await;
         let now = wall_clock();
