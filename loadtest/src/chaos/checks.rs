@@ -24,6 +24,8 @@ pub(super) struct Evidence {
     pub(super) arrivals: Vec<Arrival>,
     /// IDs of the alerts in the archive.
     pub(super) archived: BTreeSet<String>,
+    /// Whether the state of a member was corrupted. It then stores other alerts, until it is quarantined.
+    pub(super) had_wrong_state: bool,
 }
 
 /// State of a member.
@@ -125,13 +127,24 @@ impl Evidence {
         note(sum(&counters["dropped"]), format!("alerts dropped by agents according to {name}"));
         let missing = acked.iter().filter(|id| !known.contains_key(id.as_str())).count() as u64;
         note(missing, format!("acked alerts missing in the history of {name}"));
-        let of_agents = || known.iter().filter(|(_, alert)| !is_about_fault(alert));
+        let of_agents = || known.iter().filter(|(_, alert)| !self.is_about_fault(alert));
         let invented = of_agents().filter(|(id, _)| !sent.contains(**id)).count() as u64;
         note(invented, format!("alerts in the history of {name} never sent"));
         let twice = member.alerts.len() as u64 - known.len() as u64;
         note(twice, format!("duplicate alerts in the history of {name}"));
         let changed = of_agents().filter(|(id, alert)| !is_unchanged(id, alert)).count() as u64;
         note(changed, format!("alerts in the history of {name} with changed content"));
+    }
+
+    /// Returns whether the cluster has raised the alert about a component that the injected faults break.
+    fn is_about_fault(&self, alert: &Value) -> bool {
+        let reports_difference = alert["output"].as_str().is_some_and(|output| output.contains("member that differs"));
+        alert["source"] == "internal"
+            && match alert["output_fields"]["component.name"].as_str() {
+                Some("receiver/hook" | "history") => true,
+                Some("history_replica") => self.had_wrong_state || !reports_difference,
+                Some(_) | None => false,
+            }
     }
 
     fn check_replicas(&self, note: &mut impl FnMut(u64, String)) {
@@ -234,12 +247,6 @@ impl Member {
     }
 }
 
-/// Returns whether the cluster has raised the alert about a component that the injected faults break.
-fn is_about_fault(alert: &Value) -> bool {
-    let component = alert["output_fields"]["component.name"].as_str();
-    alert["source"] == "internal" && matches!(component, Some("receiver/hook" | "history"))
-}
-
 /// Returns whether the output contains the sequence of the alert, as written by the agent.
 fn is_unchanged(id: &str, alert: &Value) -> bool {
     let written = alert["output"].as_str().and_then(|output| output.rsplit_once("number="));
@@ -306,7 +313,7 @@ mod tests {
         let observations = Observations { reads: 5, writes: 1, contradictions: Vec::new() };
         let members = vec![member("one"), member("two")];
         let archived = members[0].ids().into_keys().map(str::to_owned).collect();
-        Evidence { agents: vec![agent], copy, observations, members, arrivals, archived }
+        Evidence { agents: vec![agent], copy, observations, members, arrivals, archived, had_wrong_state: false }
     }
 
     #[test]
@@ -342,6 +349,11 @@ mod tests {
         check("never sent", |evidence| {
             let fields = json!({"component.name": "dispatcher"});
             evidence.members[0].alerts.push(json!({"id": "00/0/1/1", "source": "internal", "output_fields": fields}));
+        });
+        check("never sent", |evidence| {
+            let (fields, output) = (json!({"component.name": "history_replica"}), "stop the member that differs");
+            let alert = json!({"id": "00/0/1/1", "source": "internal", "output": output, "output_fields": fields});
+            evidence.members[0].alerts.push(alert);
         });
         check("duplicate alerts", |evidence| {
             let alert = evidence.members[0].alerts[0].clone();

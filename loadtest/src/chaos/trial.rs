@@ -18,7 +18,7 @@ use super::agents::{Fleet, RATE};
 use super::checks::{Counts, Evidence, Finding, Member};
 use super::nemesis::{Nemesis, PermanentFault, SMALL_DISK};
 use super::observer::Observer;
-use super::plan::{Capabilities, Episode, draw};
+use super::plan::{Capabilities, Episode, Fault, draw};
 use super::receiver::{RESPONSE_TIMEOUT, Receiver, ResponseMode};
 
 /// Number of members.
@@ -91,6 +91,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     wait_for("the first alerts to be counted", RECOVERY_LIMIT, has_some)?;
 
     let mut faults = Vec::new();
+    let mut had_wrong_state = false;
     let mut findings = Vec::new();
     let mut recovery = Duration::ZERO;
     let mut recovered_at = Instant::now();
@@ -108,6 +109,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         observer.set_endpoints(cluster.api_addresses());
         recovered_at = seen.recovered_at;
         recovery = recovery.max(seen.recovery);
+        had_wrong_state |= episode.fault == Fault::WrongState;
         faults.push(describe(episode, seen.was_notified));
         if !seen.had_effect {
             findings.push(Finding { count: 1, what: format!("fault without effect: {}", episode.fault) });
@@ -139,7 +141,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     };
     // The checks report what is missing.
     drop(wait_for("the archive", RECOVERY_LIMIT, is_archived));
-    let evidence = Evidence { agents, copy, observations, members, arrivals, archived };
+    let evidence = Evidence { agents, copy, observations, members, arrivals, archived, had_wrong_state };
     findings.extend(evidence.findings());
     let written = serde_json::to_vec(&evidence).context("failed to write the evidence")?;
     std::fs::write(setting.directory.join("evidence.json"), written).context("failed to write the evidence")?;
