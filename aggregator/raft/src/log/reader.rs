@@ -106,7 +106,10 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.read(start, end, usize::MAX).await
     }
 
+    /// Returns nothing if `start` is purged. openraft 0.9 lets the replication of a former leader go on for a moment, no longer
+    /// delays purges for it, and checks on neither side that the entries begin at `start`: the follower would skip some.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read(start, end, APPEND_BYTES_MAX).await
+        let entries = (start..).zip(self.read(start, end, APPEND_BYTES_MAX).await?);
+        Ok(entries.map_while(|(index, entry)| (entry.log_id.index == index).then_some(entry)).collect())
     }
 }

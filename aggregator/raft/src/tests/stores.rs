@@ -62,6 +62,18 @@ async fn entries_after_the_end_of_a_truncated_log_are_absent() {
     }
 }
 
+/// Seed 3579 of the simulation: a former leader sent what was left, and the follower applied it.
+#[tokio::test]
+async fn append_to_a_peer_never_skips_purged_entries() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
+    log.blocking_append(blanks(1..=7)).await.unwrap();
+    log.purge(log_id(2, 1, 5)).await.unwrap();
+    for (start, expected) in [(1, &[][..]), (5, &[]), (6, &[6, 7])] {
+        assert_eq!(indexes(&log.limited_get_log_entries(start, 8).await.unwrap()), expected);
+    }
+}
+
 #[tokio::test]
 async fn log_is_the_same_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
