@@ -4,6 +4,7 @@
 //! derived from others.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
 use serde_json::Value as Json;
@@ -40,6 +41,40 @@ pub enum ExampleError {
 fn hint(error: &FieldError) -> String {
     let FieldError::Unknown(name) = error else { return String::new() };
     crate::field::closest(name).map(|name| format!(", did you mean {name}?")).unwrap_or_default()
+}
+
+/// The events of one example, in their order. That of a rule has one.
+#[derive(Debug, Clone)]
+pub struct Example(pub(crate) Vec<RepeatedEvent>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct RepeatedEvent {
+    /// A JSON object of fields.
+    pub(crate) json: String,
+    /// How often it happens, with `$n` replaced by 1, 2, ...
+    pub(crate) repeat: Option<u64>,
+    /// The time since the previous event.
+    pub(crate) after: Duration,
+}
+
+impl RepeatedEvent {
+    pub(crate) fn events(&self) -> impl DoubleEndedIterator<Item = Result<FieldMap, ExampleError>> {
+        (1..=self.repeat.unwrap_or(1)).map(|number| match self.repeat {
+            Some(_) => FieldMap::parse(&self.json.replace("$n", &number.to_string())),
+            None => FieldMap::parse(&self.json),
+        })
+    }
+}
+
+impl Example {
+    /// Returns the events with their times. The loader has reported invalid ones.
+    pub(crate) fn events(&self) -> impl Iterator<Item = FieldMap> {
+        let events = self.0.iter().flat_map(|it| it.events().flatten().map(|event| (it.after, event)));
+        events.scan(Duration::ZERO, |time, (after, event)| {
+            *time = time.saturating_add(after);
+            Some(FieldMap { time: Timestamp(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)), ..event })
+        })
+    }
 }
 
 #[derive(Debug, Clone, Default)]

@@ -4,6 +4,7 @@
 //! replayed capture file therefore always produces the same alerts.
 
 pub mod condition;
+pub mod correlation;
 pub mod engine;
 pub mod event;
 pub mod example;
@@ -13,8 +14,10 @@ pub mod output;
 mod output_context;
 pub mod rule;
 pub mod search;
+pub mod sigma;
 #[cfg(test)]
 mod test_data;
+mod wildcard;
 
 pub use engine::{Engine, RuleCounter};
 pub use event::{Event, EventKind, KindSet};

@@ -39,6 +39,8 @@ enum Token {
         /// The fields in a transformer, which are also included in `output_fields`.
         fields: Vec<(Text, FieldRef)>,
     },
+    /// A value that is not one of the event, such as `step1.fd.name`.
+    Given(Text),
 }
 
 /// A rendered format string: the text and the field values in order of appearance.
@@ -53,6 +55,12 @@ impl Format {
     /// Parses a format string. With a leading `*`, missing fields are printed as `<NA>`; otherwise a missing field
     /// suppresses the text.
     pub fn parse(text: &str) -> Result<Self, FormatError> {
+        Self::parse_with(text, |_| None)
+    }
+
+    /// The same with further names, whose values are given to [`Self::render_with`]. `given` returns the length of such a
+    /// name at the start of a text.
+    pub(crate) fn parse_with(text: &str, given: impl Fn(&str) -> Option<usize>) -> Result<Self, FormatError> {
         let body = text.strip_prefix('*').unwrap_or(text);
         let start = text.len() - body.len();
         let mut tokens = Vec::new();
@@ -68,8 +76,11 @@ impl Format {
                         tokens.push(Token::Text(body[at..at + length].to_owned()));
                     }
                     at += length;
-                    let (token, length) =
-                        value(&body[at + 1..]).map_err(|message| format_error(start + at, &body[at + 1..], message))?;
+                    let rest = &body[at + 1..];
+                    let (token, length) = match given(rest) {
+                        Some(length) => (Token::Given(rest[..length].into()), length),
+                        None => value(rest).map_err(|message| format_error(start + at, rest, message))?,
+                    };
                     tokens.push(token);
                     at += 1 + length;
                 }
@@ -80,10 +91,19 @@ impl Format {
 
     /// Renders the values of an event. Returns `None` if a field is missing and the format has no leading `*`.
     pub fn render<F: Fields>(&self, fields: &F) -> Option<RenderedOutput> {
+        self.render_with(fields, &[])
+    }
+
+    pub(crate) fn render_with<F: Fields>(&self, fields: &F, given: &[(Text, FieldValue)]) -> Option<RenderedOutput> {
         let mut rendered = RenderedOutput { text: String::new(), fields: Vec::new() };
         for token in &self.tokens {
             match token {
                 Token::Text(text) => rendered.text.push_str(text),
+                Token::Given(name) => {
+                    let value =
+                        given.iter().find(|(known, _)| known == name).map_or(&FieldValue::Missing, |(_, it)| it);
+                    rendered.text.push_str(&value.to_string());
+                }
                 Token::Value { key, source, width, fields: inner } => {
                     let value = source.value(fields);
                     if value.is_none() && !self.tolerant {
@@ -100,6 +120,11 @@ impl Format {
             }
         }
         Some(rendered)
+    }
+
+    /// Returns the names that [`Self::parse_with`] has accepted.
+    pub(crate) fn given_names(&self) -> impl Iterator<Item = &Text> {
+        self.tokens.iter().filter_map(|token| if let Token::Given(name) = token { Some(name) } else { None })
     }
 
     /// Returns all fields in the format string.
@@ -121,7 +146,13 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
     FormatError {
         offset,
         message: message.unwrap_or_else(|| format!("invalid formatting token {token}")),
-        hint: closest(name).map(|name| format!("did you mean '%{name}'?")),
+        hint: match ["step", "correlation."].iter().any(|start| name.starts_with(start)) {
+            true => Some(
+                "only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step"
+                    .to_owned(),
+            ),
+            false => closest(name).map(|name| format!("did you mean '%{name}'?")),
+        },
     }
 }
 

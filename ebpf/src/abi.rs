@@ -227,7 +227,7 @@ structures! {
     }
 
     /// A successful or failed execution of a program.
-    ExecRecord = "exec_record", 272 bytes {
+    ExecRecord = "exec_record", 280 bytes {
         header: RecordHeader,
         /// The task at the end of the call.
         task: TaskIdentity,
@@ -251,6 +251,9 @@ structures! {
         inherited: Span,
         /// The descriptors of the new program.
         descriptors: Descriptors,
+        /// `i_generation` of the executable.
+        exe_generation: u32,
+        padding: u32,
     }
 
     /// Creation of a process or thread.
@@ -279,7 +282,7 @@ structures! {
     }
 
     /// A call of the open family.
-    OpenRecord = "open_record", 136 bytes {
+    OpenRecord = "open_record", 144 bytes {
         header: RecordHeader,
         path: GivenPath,
         /// `O_*`.
@@ -296,6 +299,9 @@ structures! {
         origin: Span,
         /// 1 if another thread may have replaced the descriptor before `file` was read.
         uncertain: u32,
+        /// `i_generation` of the file.
+        generation: u32,
+        padding: u32,
     }
 
     /// A socket call.

@@ -46,6 +46,7 @@ impl From<&ProcessSummary> for v1::Process {
             exe_path: process.exe_path.to_string(),
             command_line: process.command_line.to_string(),
             user: process.user.to_string(),
+            tree: process.tree.as_deref().unwrap_or_default().to_owned(),
         }
     }
 }
@@ -58,6 +59,7 @@ impl From<v1::Process> for ProcessSummary {
             exe_path: message.exe_path.into(),
             command_line: message.command_line.into(),
             user: message.user.into(),
+            tree: Some(message.tree).filter(|tree| !tree.is_empty()).map(Into::into),
         }
     }
 }
@@ -161,6 +163,7 @@ mod tests {
             ],
             tags: ["T1555".into(), "filesystem".into()].into_iter().collect(),
             processes: vec![ProcessSummary {
+                tree: Some("7:1".into()),
                 pid: 42,
                 started_at: Timestamp(1_700_000_000_000_000_000),
                 exe_path: "/usr/bin/cat".into(),

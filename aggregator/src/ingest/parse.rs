@@ -197,6 +197,7 @@ mod tests {
         let custom = CustomData { fields: vec![("cluster".into(), "prod".into())], ..CustomData::default() };
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         alert.processes.push(tiercel_alert::ProcessSummary {
+            tree: None,
             pid: 7,
             started_at: alert.time,
             exe_path: "/bin/sh".into(),

@@ -264,6 +264,6 @@ fn compare_bytes(operator: Operator, left: &[u8], right: &[u8]) -> bool {
         Operator::Glob => glob(false),
         Operator::IgnoreCaseGlob => glob(true),
         // The compiler rejects these operators between fields.
-        Operator::Regex | Operator::RegexAcrossLines | Operator::PathMatch => false,
+        Operator::Regex | Operator::RegexAcrossLines | Operator::RegexContains | Operator::PathMatch => false,
     }
 }

@@ -231,7 +231,8 @@ fn values(
     if cannot_compare(source) || cannot_compare(&right) {
         return reject("filter error: this field cannot be compared with another field".to_owned());
     }
-    if matches!(operator, Operator::Regex | Operator::RegexAcrossLines | Operator::PathMatch) {
+    if matches!(operator, Operator::Regex | Operator::RegexAcrossLines | Operator::RegexContains | Operator::PathMatch)
+    {
         return reject(format!("filter error: '{}' does not compare with another field", operator.text()));
     }
     if kind != right_kind {

@@ -102,6 +102,14 @@ fn text_test(operator: Operator, literals: &[Literal], is_text: bool) -> Result<
         Operator::EndsWith => TextTest::EndsWith(bytes()),
         Operator::Glob => TextTest::Glob(Glob::new(&literal.bytes, false)),
         Operator::IgnoreCaseGlob => TextTest::Glob(Glob::new(&literal.bytes, true)),
+        Operator::RegexContains => {
+            let mut builder = regex::bytes::RegexBuilder::new(&literal.text());
+            builder.size_limit(REGEX_BYTES_MAX);
+            // With all letters of Unicode, `\w{30}` is too large.
+            let built = builder.build().or_else(|error| builder.unicode(false).build().map_err(|_| error));
+            let invalid = |error| CompileError::new(literal.offset, format!("filter error: invalid regex: {error}"));
+            TextTest::Regex(built.map_err(invalid)?)
+        }
         _ => TextTest::Regex(regex(literal, operator == Operator::RegexAcrossLines)?),
     })
 }

@@ -36,7 +36,9 @@ impl Cost {
             }
             Check::Values(_, _) => (40.0, 0.1),
         };
-        Self { nanoseconds: value_cost + cost, probability }
+        // Sigma rules list many alternatives, each of which is rare.
+        let is_rare = predicate.source.is_lower_case() && predicate.patterns().is_some();
+        Self { nanoseconds: value_cost + cost, probability: if is_rare { probability / 8.0 } else { probability } }
     }
 
     pub(crate) fn negated_if(self, negated: bool) -> Self {

@@ -36,8 +36,12 @@ impl Predicate {
     #[inline]
     pub(crate) fn holds<F: Fields>(&self, fields: &F) -> bool {
         match &self.check {
-            Check::Exists => self.any_value(fields, |_| true),
+            Check::Exists => self.source.any_value(fields, |_| true),
             Check::Single(quantified) => self.satisfies(fields, quantified),
+            // A transformer is applied only once.
+            Check::Each(Modifier::AnyOf, list) if matches!(self.source, Source::Apply(_)) => {
+                self.source.any_value(fields, |value| list.iter().any(|quantified| quantified.comparison.holds(value)))
+            }
             Check::Each(modifier, list) => {
                 let mut holding = list.iter().filter(|quantified| self.satisfies(fields, quantified));
                 match modifier {
@@ -74,9 +78,10 @@ impl Predicate {
         }
     }
 
-    /// Returns a field and patterns: the test can match only if a value of the field matches one of the patterns.
-    pub(crate) fn patterns(&self) -> Option<(&FieldRef, Vec<Pattern<'_>>)> {
-        let Source::Field(field) = &self.source else { return None };
+    /// Returns a field, which may be in lower case, and patterns: the test can match only if a value of the field matches
+    /// one of the patterns.
+    pub(crate) fn patterns(&self) -> Option<(&Source, Vec<Pattern<'_>>)> {
+        let field = Some(&self.source).filter(|it| matches!(it, Source::Field(_)) || it.is_lower_case())?;
         let list = match &self.check {
             Check::Single(quantified) => std::slice::from_ref(quantified),
             Check::Each(Modifier::AnyOf | Modifier::OneOf, list) => list,
@@ -96,23 +101,13 @@ impl Predicate {
     fn satisfies<F: Fields>(&self, fields: &F, quantified: &Quantified) -> bool {
         let comparison = &quantified.comparison;
         if !quantified.every {
-            return self.any_value(fields, |value| comparison.holds(value));
+            return self.source.any_value(fields, |value| comparison.holds(value));
         }
         let mut found = false;
-        let violated = self.any_value(fields, |value| {
+        let violated = self.source.any_value(fields, |value| {
             found = true;
             !comparison.holds(value)
         });
         found && !violated
-    }
-
-    #[inline]
-    fn any_value<F: Fields>(&self, fields: &F, test: impl FnMut(&Value<'_>) -> bool) -> bool {
-        match &self.source {
-            Source::Field(field) => fields.any_value(field, test),
-            Source::Constant(_) | Source::List(_) | Source::Apply(_) => {
-                self.source.value(fields).as_ref().is_some_and(test)
-            }
-        }
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::compare::Pattern;
 use super::cost::{Cost, conjunction};
 use super::plan::{Plan, TestId};
-use crate::field::{FieldRef, Fields};
+use super::transform::Source;
+use crate::field::Fields;
 
 /// A reference to a condition of a program, or to its negation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -197,7 +198,7 @@ impl Program {
     }
 
     /// Returns a field and patterns: the test can match only if a value of the field matches one of the patterns.
-    pub(crate) fn patterns(&self, test: NecessaryTest) -> Option<(&FieldRef, Vec<Pattern<'_>>)> {
+    pub(crate) fn patterns(&self, test: NecessaryTest) -> Option<(&Source, Vec<Pattern<'_>>)> {
         self.plan.test(test.0).patterns()
     }
 

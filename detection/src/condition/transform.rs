@@ -15,7 +15,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Source {
     Field(FieldRef),
     Constant(Value<'static>),
@@ -25,7 +25,7 @@ pub(crate) enum Source {
 }
 
 /// A function call.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Transform {
     pub(crate) function: Function,
     pub(crate) arguments: Vec<Source>,
@@ -45,6 +45,20 @@ impl Source {
         }
     }
 
+    /// Calls `test` with each value, until it returns true. Returns whether it did.
+    #[inline]
+    pub(crate) fn any_value<F: Fields>(&self, fields: &F, test: impl FnMut(&Value<'_>) -> bool) -> bool {
+        match self {
+            Self::Field(field) => fields.any_value(field, test),
+            Self::Constant(_) | Self::List(_) | Self::Apply(_) => self.value(fields).as_ref().is_some_and(test),
+        }
+    }
+
+    /// Returns whether it is `tolower(...)`, as most tests of Sigma rules are.
+    pub(crate) fn is_lower_case(&self) -> bool {
+        matches!(self, Self::Apply(transform) if transform.function == Function::ToLower)
+    }
+
     /// Calls `visit` with every field.
     pub(crate) fn visit_fields(&self, visit: &mut impl FnMut(&FieldRef)) {
         match self {
@@ -60,7 +74,11 @@ impl Transform {
     fn apply<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
-            Function::ToLower => map(&argument(0)?, <[u8]>::to_ascii_lowercase),
+            Function::ToLower => match argument(0)? {
+                Value::Text(text) if !text.bytes().any(|byte| byte.is_ascii_uppercase()) => Some(Value::Text(text)),
+                value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => map(&value, <[u8]>::to_ascii_lowercase),
+                Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) | Value::Bool(_) | Value::Address(_) => None,
+            },
             Function::ToUpper => map(&argument(0)?, <[u8]>::to_ascii_uppercase),
             Function::BaseName => map(&argument(0)?, |path| {
                 let start = memchr::memrchr(b'/', path).map_or(0, |slash| slash + 1);

@@ -107,7 +107,7 @@ fn fired(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
 
 fn expected(rules: &RuleSet, event: &FieldMap) -> Vec<String> {
     let candidates = rules.rules().iter().filter(|rule| event.kind().is_none_or(|kind| rule.kinds.contains(kind)));
-    let matching = candidates.filter(|rule| rules.plan().holds(rule.root(), event));
+    let matching = candidates.filter(|rule| rules.plan().holds(rule.conditions[0].root, event));
     let limit = if rules.matching() == Matching::First { 1 } else { usize::MAX };
     matching.take(limit).map(|rule| rule.name.to_string()).collect()
 }

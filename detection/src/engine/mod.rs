@@ -1,12 +1,15 @@
 //! The engine: events in, alerts out.
 
+mod correlate;
+
 use std::sync::Arc;
 
 use tiercel_alert::{Alert, FieldValue, Text};
 
 use crate::condition::{Memo, Program, with_deep_stack};
-use crate::event::{AuditEvent, Event};
-use crate::example::FieldMap;
+use crate::correlation::{Correlator, Hit};
+use crate::event::{AuditEvent, Event, EventSource};
+use crate::example::{Example, FieldMap};
 use crate::field::{AuditEventView, EventView, FieldId, Fields};
 use crate::output_context::OutputContext;
 use crate::rule::index::Place;
@@ -34,6 +37,7 @@ pub struct Engine {
     context: OutputContext,
     rules_by_event: RulesByEvent,
     counters: Vec<RuleCounter>,
+    correlator: Correlator,
     scratch: Scratch,
     evaluated: u64,
     /// Number of evaluated events at which the tests are reordered.
@@ -48,6 +52,8 @@ struct Scratch {
     candidates: Vec<Place>,
     /// Rules that have matched the current event.
     fired: Vec<usize>,
+    /// Steps that have matched the current event.
+    hits: Vec<Hit>,
 }
 
 impl Engine {
@@ -57,12 +63,21 @@ impl Engine {
         let counters = vec![RuleCounter::default(); rules.rules().len()];
         let scratch = Scratch::default();
         let context = OutputContext { static_fields: rules.static_fields(), ..context };
-        let rules = Arc::new(rules);
-        Self { rules, context, rules_by_event, counters, scratch, evaluated: 0, reorder_at: REORDER_EVENTS_MIN }
+        let (correlator, rules) = (correlate::correlator(&rules, |_| true), Arc::new(rules));
+        Self {
+            rules,
+            context,
+            rules_by_event,
+            counters,
+            correlator,
+            scratch,
+            evaluated: 0,
+            reorder_at: REORDER_EVENTS_MIN,
+        }
     }
 
     /// Creates an engine with the same rules and new counters, for another thread. Unchangeable data is shared. No
-    /// event influences the result of another, so every engine returns the same alerts for an event.
+    /// event influences the result of [`Self::evaluate_rules`] for another, so every engine returns the same.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -70,18 +85,28 @@ impl Engine {
             context: self.context.clone(),
             rules_by_event: self.rules_by_event.clone(),
             counters: vec![RuleCounter::default(); self.counters.len()],
+            correlator: correlate::correlator(&self.rules, |_| true),
             scratch: Scratch::default(),
             evaluated: 0,
             reorder_at: REORDER_EVENTS_MIN,
         }
     }
 
-    /// Evaluates an event and appends the alerts.
+    /// Evaluates the next event and appends the alerts of rules and correlations.
+    pub fn evaluate(&mut self, event: &Event, alerts: &mut Vec<Alert>) {
+        if !self.evaluate_rules(event, alerts).is_empty() {
+            let hits = std::mem::take(&mut self.scratch.hits);
+            self.correlate(event, &hits, alerts);
+            self.scratch.hits = hits;
+        }
+    }
+
+    /// Appends the alerts of rules, and returns the hits for [`Self::correlate`]. Events may come in any order.
     ///
     /// The event is evaluated with the path that the program passed, and then with each other name of the file. A rule
     /// causes at most one alert, which contains the name that matched. With [`Matching::First`] there is at most one
     /// alert per name, so that a harmless name cannot hide a match of another one.
-    pub fn evaluate(&mut self, event: &Event, alerts: &mut Vec<Alert>) {
+    pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
         self.evaluated += 1;
         if self.evaluated >= self.reorder_at {
             self.reorder();
@@ -90,30 +115,37 @@ impl Engine {
         let view = EventView::new(event, context);
         let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
         if round.group.entries.is_empty() {
-            return;
+            return &[];
         }
         let earlier = alerts.len();
-        round.evaluate(&view, false, alerts);
-        for alias in view.aliases() {
-            round.evaluate(&alias, true, alerts);
+        round.evaluate(&view, 0, alerts);
+        for (name, alias) in (1..).zip(view.aliases()) {
+            round.evaluate(&alias, name, alerts);
         }
-        for alert in &mut alerts[earlier..] {
-            alert.processes = event.process.summarise(&event.lineage);
-            add_context(alert, event);
-        }
+        alerts[earlier..].iter_mut().for_each(|alert| add_context(alert, event));
+        scratch.hits.sort_unstable_by_key(|hit| (hit.rule, hit.step));
+        &scratch.hits
     }
 
-    /// Evaluates a Kubernetes audit event and appends the alerts.
+    /// Evaluates the next Kubernetes audit event and appends the alerts.
     pub fn evaluate_audit_event(&mut self, event: &AuditEvent, alerts: &mut Vec<Alert>) {
-        let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
-        let view = AuditEventView::new(event, context);
-        Round::new(rules, context, rules_by_event, counters, scratch, &view).evaluate(&view, false, alerts);
+        let context = self.context.clone();
+        self.evaluate_as(EventSource::KubernetesAudit, &AuditEventView::new(event, &context), alerts);
     }
 
-    /// Evaluates a field map and appends the alerts.
+    /// Evaluates the next field map and appends the alerts.
     pub fn evaluate_fields(&mut self, fields: &FieldMap, alerts: &mut Vec<Alert>) {
-        let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
-        Round::new(rules, context, rules_by_event, counters, scratch, fields).evaluate(fields, false, alerts);
+        let is_audit = fields.kind() == Some(EventSource::audit_kind());
+        self.evaluate_as(if is_audit { EventSource::KubernetesAudit } else { EventSource::Syscall }, fields, alerts);
+    }
+
+    fn evaluate_as<F: Fields>(&mut self, source: EventSource, fields: &F, alerts: &mut Vec<Alert>) {
+        let Self { rules, context, rules_by_event, counters, correlator, scratch, .. } = self;
+        Round::new(rules, context, rules_by_event, counters, scratch, fields).evaluate(fields, 0, alerts);
+        correlator.advance(source, fields.time().0);
+        let names = std::slice::from_ref(fields);
+        let found = correlator.correlate(&scratch.hits, names);
+        alerts.extend(correlate::alerts(found, names, rules, context, counters));
     }
 
     /// Reorders tests by cost and selectivity, measured with the events so far.
@@ -122,20 +154,22 @@ impl Engine {
         self.reorder_at = self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
     }
 
-    /// Returns whether the event matches the rule at this index of [`RuleSet::rules`]. Does not change the counters;
-    /// used to measure the cost of single rules.
+    /// Returns whether the event matches the rule at this index of [`RuleSet::rules`], or a step of it. Does not change the
+    /// counters; used to measure the cost of single rules.
     pub fn would_fire(&mut self, rule: usize, event: &Event) -> bool {
-        let group = self.rules_by_event.group(Some(event.kind));
-        let Ok(place) = group.entries.binary_search_by_key(&rule, |entry| entry.rule) else { return false };
-        let Entry { condition, reads_name, .. } = group.entries[place];
+        let entries = &self.rules_by_event.group(Some(event.kind)).entries;
+        let mut entries =
+            entries[entries.partition_point(|it| it.rule < rule)..].iter().take_while(|it| it.rule == rule);
         let program = &self.rules_by_event.program;
         let memo = &mut self.scratch.memo;
-        let mut holds = |view: EventView<'_>| {
-            memo.begin(program);
-            program.holds(condition, &view, memo)
-        };
         let view = EventView::new(event, &self.context);
-        holds(view) || reads_name && view.aliases().any(holds)
+        entries.any(|Entry { condition, reads_name, .. }| {
+            let mut holds = |view: EventView<'_>| {
+                memo.begin(program);
+                program.holds(*condition, &view, memo)
+            };
+            holds(view) || *reads_name && view.aliases().any(holds)
+        })
     }
 
     /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of examples and the
@@ -144,10 +178,18 @@ impl Engine {
         let mut run = 0;
         let mut failures = Vec::new();
         let Self { rules, rules_by_event, scratch: Scratch { memo, candidates, .. }, .. } = self;
-        let mut fires = |place: usize, example: &FieldMap| {
-            memo.begin(&rules_by_event.program);
-            let mut found = rules_by_event.group(example.kind()).candidates(example, candidates);
-            found.any(|entry| entry.rule == place && rules_by_event.program.holds(entry.condition, example, memo))
+        let mut fires = |rule: usize, example: &Example| {
+            let mut correlator = correlate::correlator(rules, |index| index == rule);
+            example.events().any(|event| {
+                memo.begin(&rules_by_event.program);
+                let found = rules_by_event.group(event.kind()).candidates(&event, candidates);
+                let found =
+                    found.filter(|it| it.rule == rule && rules_by_event.program.holds(it.condition, &event, memo));
+                let hits: Option<Vec<_>> = found.map(|entry| Some(Hit { rule, step: entry.step?, name: 0 })).collect();
+                EventSource::ALL.into_iter().for_each(|source| correlator.advance(source, event.time().0));
+                // An entry without a step is the condition of a rule.
+                hits.is_none_or(|hits| !correlator.correlate(&hits, &[event]).0.is_empty())
+            })
         };
         for (place, rule) in rules.rules().iter().enumerate().filter(|(_, rule)| rule.enabled) {
             for (list, examples, expected) in
@@ -196,6 +238,7 @@ impl<'a> Round<'a> {
         fields: &impl Fields,
     ) -> Self {
         scratch.fired.clear();
+        scratch.hits.clear();
         Self {
             rules,
             context,
@@ -208,27 +251,34 @@ impl<'a> Round<'a> {
 
     /// Evaluates the event with one name of its file. With other names, only rules that use names can have a different
     /// result.
-    fn evaluate<F: Fields>(&mut self, fields: &F, is_alias: bool, alerts: &mut Vec<Alert>) {
-        let Scratch { memo, candidates, fired } = &mut *self.scratch;
+    fn evaluate<F: Fields>(&mut self, fields: &F, name: usize, alerts: &mut Vec<Alert>) {
+        let Scratch { memo, candidates, fired, hits } = &mut *self.scratch;
         memo.begin(self.program);
+        let mut is_decided = false;
         for entry in self.group.candidates(fields, candidates) {
-            if is_alias && !entry.reads_name || !self.program.holds(entry.condition, fields, memo) {
+            let is_skipped = name > 0 && !entry.reads_name || is_decided && !entry.is_independent;
+            if is_skipped || !self.program.holds(entry.condition, fields, memo) {
                 continue;
             }
-            if !fired.contains(&entry.rule) {
-                fired.push(entry.rule);
-                self.counters[entry.rule].matches += 1;
-                alerts.push(alert(&self.rules.rules()[entry.rule], fields, self.context));
+            match entry.step {
+                Some(step) if hits.iter().any(|hit| (hit.rule, hit.step) == (entry.rule, step)) => {}
+                Some(step) => hits.push(Hit { rule: entry.rule, step, name }),
+                None if fired.contains(&entry.rule) => {}
+                None => {
+                    fired.push(entry.rule);
+                    self.counters[entry.rule].matches += 1;
+                    alerts.push(alert(&self.rules.rules()[entry.rule], fields, Vec::new(), self.context));
+                }
             }
-            if self.rules.matching() == Matching::First {
-                return;
-            }
+            is_decided |= !entry.is_independent && self.rules.matching() == Matching::First;
         }
     }
 }
 
-/// Adds the fields that an alert has whatever the output of its rule is.
+/// Adds the processes and the fields that an alert has whatever the output of its rule is.
 fn add_context(alert: &mut Alert, event: &Event) {
+    alert.processes = event.process.summarise(&event.lineage);
+    alert.processes[0].tree = Some(event.tree().to_string().into());
     let mut add = |id: FieldId, value| {
         let name = id.field().name;
         if let Err(place) = alert.fields.binary_search_by(|(known, _)| (**known).cmp(name)) {
@@ -245,10 +295,12 @@ fn add_context(alert: &mut Alert, event: &Event) {
     }
 }
 
-fn alert<F: Fields>(rule: &Rule, fields: &F, context: &OutputContext) -> Alert {
+/// `values` are those that the event does not have.
+fn alert<F: Fields>(rule: &Rule, fields: &F, mut values: Vec<(Text, FieldValue)>, context: &OutputContext) -> Alert {
     let time = fields.time();
-    let rendered = rule.format().render(fields).expect("formats of rules accept missing fields");
-    let mut values = rendered.fields;
+    values.extend_from_slice(&rule.constants);
+    let rendered = rule.format().render_with(fields, &values).expect("formats of rules accept missing fields");
+    values.extend(rendered.fields);
     values.extend(rule.added_values(fields));
     values.push((Text::from(context.time_format.field()), FieldValue::Unsigned(time.0)));
     values.sort_by(|left, right| left.0.cmp(&right.0));

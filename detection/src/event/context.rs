@@ -16,6 +16,8 @@ pub struct EventContext {
     pub first: Timestamp,
     /// Time of the previous event (`evt.deltatime`); for the first event its own time.
     pub previous: Timestamp,
+    /// The time of the event minus this is its time since boot, which does not jump; 0 if that is unknown.
+    pub boot_offset_ns: u64,
     /// Reads data that the event does not contain. `None` if no rule needs it, or if the event was not captured live.
     pub host: Option<Arc<dyn HostState>>,
 }

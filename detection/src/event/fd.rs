@@ -202,6 +202,8 @@ pub struct FileDescriptor {
     pub device: u64,
     /// Inode number (`fd.ino`); 0 if unknown.
     pub inode: u64,
+    /// Tells an opened file from deleted ones with the same inode number (`fs.key`); 0 if unknown.
+    pub generation: u32,
     /// Whether the file is in the upper layer of an overlay (`fd.is_upper_layer`).
     pub upper_layer: bool,
     /// Whether the file is in a lower layer of an overlay (`fd.is_lower_layer`).
@@ -225,6 +227,7 @@ impl FileDescriptor {
             aliases: SmallVec::new(),
             device: 0,
             inode: 0,
+            generation: 0,
             upper_layer: false,
             lower_layer: false,
             name_changed: false,

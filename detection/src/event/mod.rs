@@ -30,7 +30,9 @@ pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
-pub use process::{Capabilities, Container, Descriptors, KubernetesObject, Mount, Process, ProcessKey, User};
+pub use process::{
+    Capabilities, Container, Descriptors, KubernetesObject, Mount, NANOSECONDS_PER_TICK, Process, ProcessKey, User,
+};
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
 pub use syscall_numbers::kind_of;
@@ -101,4 +103,21 @@ pub struct Event {
     pub context: EventContext,
     /// Further data, only from Falco captures.
     pub details: Option<Box<CaptureDetails>>,
+}
+
+impl Event {
+    /// Returns the first process of the tree. Falco's captures do not track it, so it is found among the current ancestors.
+    pub fn tree(&self) -> ProcessKey {
+        if self.details.is_none() {
+            return self.process.tree();
+        }
+        let mut first = &self.process;
+        for (index, parent) in self.lineage.iter().enumerate() {
+            if !first.continues_tree_of(parent, self.lineage.get(index + 1).map(|it| it.key)) {
+                break;
+            }
+            first = parent;
+        }
+        first.key
+    }
 }

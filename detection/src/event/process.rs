@@ -6,6 +6,14 @@ use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
 use super::FdKind;
 
+/// Length of a clock tick in `/proc`.
+pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
+
+/// Limit for [`Process::forebears`], so that a long chain of processes cannot exhaust memory.
+const FOREBEARS_MAX: usize = 128;
+
+const INIT_PID: u32 = 1;
+
 /// Identity of a process until the host reboots: PIDs are reused, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ProcessKey {
@@ -13,6 +21,13 @@ pub struct ProcessKey {
     pub pid: u32,
     /// Start of the thread group leader, nanoseconds since boot; 0 if unknown.
     pub started_boot_ns: u64,
+}
+
+/// `4711:123456`. The start is in clock ticks, as in `/proc`, so a restart of the agent does not change it.
+impl std::fmt::Display for ProcessKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.pid, self.started_boot_ns / NANOSECONDS_PER_TICK)
+    }
 }
 
 /// A user or group with its name in the account database that the process sees.
@@ -146,6 +161,7 @@ impl From<&Process> for ProcessSummary {
             exe_path: process.exe_path.clone(),
             command_line: process.command_line.clone(),
             user: process.user.name.clone(),
+            tree: None,
         }
     }
 }
@@ -199,6 +215,9 @@ pub struct Process {
     pub capabilities: Capabilities,
     /// Inode number of the executable (`proc.exe_ino`); 0 if unknown.
     pub exe_inode: u64,
+    /// Device and inode generation of the executable (`fs.key`); 0 unless its exec was captured.
+    pub exe_device: u64,
+    pub exe_generation: u32,
     /// Change time of the executable.
     pub exe_changed_at: Timestamp,
     /// Modification time of the executable.
@@ -232,6 +251,10 @@ pub struct Process {
     /// If the process that started it has exited: that process and its ancestors, parent first. The kernel makes another
     /// process the parent of an orphan, so a daemon would otherwise hide who started it.
     pub exited_ancestors: Arc<[ProcessSummary]>,
+    /// The process that has forked it, the one that has forked that, and so on, whether they still run or not.
+    pub forebears: Arc<[ProcessKey]>,
+    /// The first process of its tree; `None` if it is that itself.
+    pub inherited_tree: Option<ProcessKey>,
 }
 
 impl Process {
@@ -251,6 +274,31 @@ impl Process {
             command_line: unknown,
             ..Self::default()
         }
+    }
+
+    /// Returns the first process of its tree (`proc.tree`).
+    pub fn tree(&self) -> ProcessKey {
+        self.inherited_tree.unwrap_or(self.key)
+    }
+
+    /// Sets the forebears and the tree of a new process. Its container and login user must be set.
+    pub fn descend_from(&mut self, creator: &Self) {
+        self.forebears =
+            std::iter::once(&creator.key).chain(&*creator.forebears).take(FOREBEARS_MAX).copied().collect();
+        let continues = self.continues_tree_of(creator, creator.forebears.first().copied());
+        self.inherited_tree = continues.then(|| creator.tree());
+    }
+
+    /// A tree starts with init, with a service, with a child of a service, and in another container or login.
+    pub(super) fn continues_tree_of(&self, creator: &Self, its_creator: Option<ProcessKey>) -> bool {
+        creator.key.pid != INIT_PID
+            && its_creator.is_none_or(|it| it.pid != INIT_PID)
+            && self.place() == creator.place()
+    }
+
+    /// Returns the ID of its container and its login user. A process for which they change starts a tree.
+    pub fn place(&self) -> (Option<Text>, u32) {
+        (self.container.as_ref().map(|container| container.full_id.clone()), self.login_user.id)
     }
 
     /// Returns the process and the ones that started it, parent first. `lineage` are its current ancestors.

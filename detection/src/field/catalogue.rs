@@ -209,6 +209,7 @@ fields! {
     FdlistNums "fdlist.nums": Poll Text "CHARBUF" None [UNSET] "numbers of the descriptors of poll";
     FdlistSips "fdlist.sips": Poll Text "CHARBUF" None [UNSET] "server addresses of the descriptors of poll";
     FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [UNSET] "server ports of the descriptors of poll";
+    FsKey "fs.key": Path Text "CHARBUF" None [] "identity of the file that was opened or executed: device, inode and its generation; a rename keeps it";
     FsPathLinked "fs.path.linked": Path Text "CHARBUF" None [] "path that a new hard or symbolic link refers to; also tested normalised and with links resolved";
     FsPathName "fs.path.name": Path Text "CHARBUF" None [] "path of a successful call with one path";
     FsPathNameraw "fs.path.nameraw": Path Text "CHARBUF" None [] "that path as the program passed it";
@@ -393,13 +394,16 @@ fields! {
     ProcAenv "proc.aenv": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "environment of an ancestor: [1] is the parent";
     ProcAexe "proc.aexe": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "first argument of an ancestor: [1] is the parent; without an index any ancestor";
     ProcAexepath "proc.aexepath": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "executable path of an ancestor: [1] is the parent; without an index any ancestor";
+    ProcAkey "proc.akey": Process Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "only in `by` of a correlation: proc.key of the process and of each ancestor, also of those that have exited";
     ProcAname "proc.aname": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "name of an ancestor: [0] is the process itself, [1] the parent; without an index any ancestor";
     ProcApid "proc.apid": Process Signed "INT64" Optional [NO_RIGHT NO_TRANSFORM] "PID of an ancestor: [1] is the parent; without an index any ancestor";
     ProcArgs "proc.args": Process Text "CHARBUF" Optional [] "arguments without the first, or one by index";
     ProcCmdlenargs "proc.cmdlenargs": Process Unsigned "UINT64" None [] "total length of the arguments without the first, in bytes";
     ProcCmdline "proc.cmdline": Process Text "CHARBUF" None [] "name and arguments";
     ProcCmdnargs "proc.cmdnargs": Process Unsigned "UINT64" None [] "number of arguments without the first";
+    ProcCommandline "proc.commandline": Process Text "CHARBUF" None [] "all arguments including the first, separated by spaces (CommandLine in Sigma)";
     ProcCwd "proc.cwd": Process Text "CHARBUF" None [] "current directory with a trailing slash";
+    ProcDirectory "proc.directory": Process Text "CHARBUF" None [] "current directory without a trailing slash";
     ProcDuration "proc.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the start of the process";
     ProcEnv "proc.env": Process Text "CHARBUF" Optional [] "environment, or one variable by name";
     ProcExe "proc.exe": Process Text "CHARBUF" None [] "first argument of the command line";
@@ -427,11 +431,13 @@ fields! {
     ProcIsPgidLeader "proc.is_pgid_leader": Process Bool "BOOL" None [] "whether the process leads its process group, by host PIDs";
     ProcIsSidLeader "proc.is_sid_leader": Process Bool "BOOL" None [] "whether the process leads its session";
     ProcIsVpgidLeader "proc.is_vpgid_leader": Process Bool "BOOL" None [] "whether the process leads its process group";
+    ProcKey "proc.key": Process Text "CHARBUF" None [] "identity of the process until the host reboots: PID and start in clock ticks; an exec keeps it";
     ProcLoginshellid "proc.loginshellid": Process Signed "INT64" None [] "PID of the oldest ancestor whose name ends in sh";
     ProcName "proc.name": Process Text "CHARBUF" None [] "process name, at most 15 bytes";
     ProcNchilds "proc.nchilds": Process Unsigned "UINT64" None [LATE] "number of threads without the first; for execve at the time of the event";
     ProcNthreads "proc.nthreads": Process Unsigned "UINT64" None [LATE] "number of threads; for execve at the time of the event";
     ProcPcmdline "proc.pcmdline": Process Text "CHARBUF" None [] "name and arguments of the parent";
+    ProcPcommandline "proc.pcommandline": Process Text "CHARBUF" None [] "proc.commandline of the parent";
     ProcPexe "proc.pexe": Process Text "CHARBUF" None [] "first argument of the parent";
     ProcPexepath "proc.pexepath": Process Text "CHARBUF" None [] "executable path of the parent";
     ProcPgid "proc.pgid": Process Signed "INT64" None [] "process group ID on the host";
@@ -441,6 +447,7 @@ fields! {
     ProcPid "proc.pid": Process Signed "INT64" None [] "PID on the host";
     ProcPidTs "proc.pid.ts": Process RelativeTime "RELTIME" None [] "start time of the process, nanoseconds since the epoch";
     ProcPidnsInitStartTs "proc.pidns_init_start_ts": Process Unsigned "UINT64" None [] "start time of the first process in the PID namespace, nanoseconds since the epoch";
+    ProcPkey "proc.pkey": Process Text "CHARBUF" None [] "proc.key of the process that has forked this one, also after that has exited";
     ProcPname "proc.pname": Process Text "CHARBUF" None [] "name of the parent";
     ProcPpid "proc.ppid": Process Signed "INT64" None [] "PID of the parent on the host";
     ProcPpidDuration "proc.ppid.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the start of the parent";
@@ -457,6 +464,7 @@ fields! {
     ProcStdinType "proc.stdin.type": Process Text "CHARBUF" None [LATE] "type of descriptor 0 after the last exec or dup; read on demand only if neither was captured";
     ProcStdoutName "proc.stdout.name": Process Text "CHARBUF" None [LATE] "name of descriptor 1 after the last exec or dup; read on demand only if neither was captured";
     ProcStdoutType "proc.stdout.type": Process Text "CHARBUF" None [LATE] "type of descriptor 1 after the last exec or dup; read on demand only if neither was captured";
+    ProcTree "proc.tree": Process Text "CHARBUF" None [] "proc.key of the first process of its tree: of a service, a job of a service, a login, or a command in a container";
     ProcTty "proc.tty": Process Unsigned "UINT32" None [] "device number of the controlling terminal, 0 if there is none";
     ProcVmrss "proc.vmrss": Process Unsigned "UINT64" None [LATE] "resident memory in kB";
     ProcVmsize "proc.vmsize": Process Unsigned "UINT64" None [LATE] "virtual memory in kB";

@@ -115,6 +115,17 @@ impl FieldRef {
         }
     }
 
+    /// Returns whether conditions and outputs see the same single value.
+    pub(crate) fn has_one_value(&self) -> bool {
+        let is_of_ancestors =
+            self.argument == Argument::None && self.field().name.starts_with("proc.a") && self.id != FieldId::ProcArgs;
+        !(self.is_list()
+            || is_of_ancestors
+            || self.id.is_host_name()
+            || self.field().flags.has(FieldFlags::FILTER_ONLY))
+            && self.field().kind != FieldType::Network
+    }
+
     pub fn is_list(&self) -> bool {
         self.field().flags.has(FieldFlags::LIST)
     }

@@ -32,7 +32,11 @@ pub const PROPERTIES: [Property; 12] = [
 
 /// Returns whether alerts of agents can have a field with this name.
 pub(crate) fn is_known(name: &str) -> bool {
-    is_property(name) || !matches!(FieldRef::find(name, None), Err(FieldError::Unknown(_)))
+    let of_step =
+        name.strip_prefix("step").and_then(|rest| rest.strip_prefix(|it: char| it.is_ascii_digit())?.strip_prefix('.'));
+    let name = of_step.unwrap_or(name);
+    let is_added = ["correlation.", "sigma."].iter().any(|prefix| name.starts_with(prefix));
+    is_property(name) || is_added || !matches!(FieldRef::find(name, None), Err(FieldError::Unknown(_)))
 }
 
 pub fn is_property(name: &str) -> bool {

@@ -2,6 +2,7 @@
 //! more events.
 
 use super::kernel_test::{KernelTest, Quantity};
+use crate::field::access;
 
 /// Maximum number of terms in a filter. If more are needed, the filter accepts all events.
 pub(super) const TERMS_MAX: usize = 24;
@@ -35,6 +36,13 @@ impl Term {
                 *known = known.intersection(ranges);
                 return;
             }
+        }
+        // A path rejects far more events than the test for success, which all but a few pass.
+        if self.0.len() == TESTS_MAX
+            && matches!(test, KernelTest::Path(..))
+            && let Some(at) = self.0.iter().position(|it| matches!(it, KernelTest::Number(Quantity::Descriptor, _)))
+        {
+            self.0.remove(at);
         }
         if self.0.len() < TESTS_MAX {
             self.0.push(test);
@@ -85,6 +93,18 @@ impl Terms {
 
     pub(crate) fn is_all(&self) -> bool {
         self.0.iter().any(|term| term.0.is_empty())
+    }
+
+    /// Returns whether a successful open for reading passes, whatever its path and its user are.
+    pub(crate) fn pass_every_read(&self) -> bool {
+        let passes = |test: &KernelTest| match test {
+            KernelTest::Number(Quantity::Result | Quantity::Descriptor, ranges) => ranges.contains(3),
+            KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(0),
+            KernelTest::Number(quantity, _) => *quantity == Quantity::Contained,
+            KernelTest::Bits { any, .. } => any & access::READ != 0,
+            KernelTest::Path(..) => false,
+        };
+        self.0.iter().any(|term| term.0.iter().all(passes))
     }
 
     pub(crate) fn and(self, other: &Self) -> Self {

@@ -11,8 +11,7 @@ use crate::condition::ast::Expression;
 use crate::condition::dependencies;
 use crate::condition::{Dependency, DependencyTarget};
 use crate::event::EventKind;
-use crate::field::{FieldFlags, FieldId};
-use crate::output::Format;
+use crate::field::{FieldFlags, FieldId, FieldRef};
 
 /// A position in a macro with a warning. It is reported once and not for every rule that uses the macro.
 pub(crate) type MacroPosition = (Arc<str>, usize);
@@ -24,7 +23,6 @@ impl Builder {
         item: &RuleItem,
         condition: &SourceText,
         expression: &Expression,
-        format: &Format,
         options: &LoadOptions,
     ) {
         let Some(recorded) = &options.recorded else { return };
@@ -38,8 +36,18 @@ impl Builder {
                 self.warn_at(item, condition, dependency, code, message, hint);
             }
         }
-        for field in format.fields() {
-            if let Some((code, message, hint)) = unavailable(field.id, options, "the output contains <NA>") {
+    }
+
+    /// The same for fields outside of conditions.
+    pub(crate) fn warn_unavailable_fields(
+        &mut self,
+        item: &RuleItem,
+        fields: &[FieldRef],
+        consequence: &str,
+        options: &LoadOptions,
+    ) {
+        for field in fields.iter().filter(|_| options.recorded.is_some()) {
+            if let Some((code, message, hint)) = unavailable(field.id, options, consequence) {
                 self.report_output(item, code, message, Some(hint), None);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::Text;
+use tiercel_alert::{FieldValue, Text};
 
 use super::availability::MacroPosition;
 use super::describe::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
@@ -15,15 +15,17 @@ use super::file::source::{File, Scalar, SourceText};
 use super::options::{AddedField, Addition, is_enabled};
 use super::report::{Code, Diagnostic, Location};
 use super::resolve::MacroState;
-use super::{LoadOptions, Rule};
+use super::{CompiledCondition, LoadOptions, Rule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
     COPIED_ITEMS_MAX, CompileError, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
     reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
-use crate::event::EventSource;
-use crate::field::{Argument, FieldError, FieldFlags, FieldId, FieldRef};
+use crate::correlation::{self, Correlation, Step, split_step};
+use crate::event::{EventSource, KindSet};
+use crate::field::{Argument, FieldError, FieldFlags, FieldId, FieldRef, longest_prefix};
 use crate::output::Format;
+use crate::sigma;
 
 /// Number of event types above which a condition is expensive. Same limit as in Falco.
 const EVENT_KINDS_MAX: usize = 100;
@@ -55,6 +57,13 @@ pub(crate) struct Builder {
     pub(crate) warned_places: FxHashSet<MacroPosition>,
     /// Whether to run the lints.
     lints: bool,
+}
+
+/// A valid condition of a rule.
+struct Resolved {
+    expression: Expression,
+    compiled: CompiledCondition,
+    fields: Vec<FieldRef>,
 }
 
 /// An error in a rule, with its position in the text of the rule or of a macro.
@@ -91,8 +100,21 @@ impl Builder {
         for item in &mut items {
             item.enabled = is_enabled(&options.switches, item.name.value(), &item.tags, item.enabled);
         }
-        let wanted = items.into_iter().filter(|item| item.priority.number() <= options.minimum_priority.number());
-        let rules = wanted.filter_map(|item| self.rule(item, options)).collect();
+        let mut rules = Vec::new();
+        for item in &items {
+            let level = item.sigma.as_ref().map(|sigma| sigma.level.min(item.priority));
+            let is_wanted = item.priority <= options.minimum_priority
+                && level.is_none_or(|level| level <= options.minimum_sigma_level);
+            let rule = if is_wanted { self.rule(item, options) } else { None };
+            let report = &mut self.merged.sigma.report;
+            let counter = match &rule {
+                Some(_) => &mut report.loaded,
+                None if is_wanted => &mut report.rejected,
+                None => &mut report.below_level,
+            };
+            *counter += usize::from(level.is_some());
+            rules.extend(rule);
+        }
         self.resolve_rest();
         self.warn_unused();
         rules
@@ -148,41 +170,36 @@ impl Builder {
         self.merged.report(&file, place, code, message, hint, locations);
     }
 
-    fn rule(&mut self, item: RuleItem, options: &LoadOptions) -> Option<Rule> {
+    fn rule(&mut self, item: &RuleItem, options: &LoadOptions) -> Option<Rule> {
+        let written = item.conditions();
         let known = EventSource::from_name(&item.source).filter(|source| options.sources.contains(source));
         let Some(source) = known else {
             let message = format!("Unknown source {}, skipping", item.source);
-            self.report("rule", &item.name, &item.condition, Code::UnknownSource, 0, message, None);
+            self.report("rule", &item.name, written[0].0, Code::UnknownSource, 0, message, None);
             return None;
         };
-        let mut condition = item.condition.clone();
-        let exceptions: Vec<_> = item.exceptions.iter().filter(|exception| exception.has_values()).collect();
-        if !exceptions.is_empty() {
-            condition.parenthesise();
-            exceptions.iter().for_each(|exception| exception.fold_into(&mut condition));
+        let mut conditions = Vec::new();
+        for &(text, has_exceptions) in &written {
+            let text = self.substitute_lists(if has_exceptions { item.with_exceptions(text) } else { text.clone() });
+            let condition = self.compile_condition(item, source, &text);
+            conditions.push((condition.map_err(|error| self.report_rule_error(item, &text, error)).ok()?, text));
         }
-        let condition = self.substitute_lists(condition);
-        match self.compile_rule(&item, source, &condition, options) {
-            Ok(rule) => {
-                if self.lints && rule.enabled && condition.text().len() <= LINTED_BYTES_MAX {
-                    self.lint(&item);
-                }
-                Some(rule)
-            }
-            Err(error) => {
-                self.report_rule_error(&item, &condition, error);
-                None
+        let rule = self.compile_rule(item, source, &conditions, options);
+        let rule = rule.map_err(|error| self.report_rule_error(item, &conditions[0].1, error)).ok()?;
+        for ((_, text), (written, has_exceptions)) in conditions.iter().zip(written) {
+            if self.lints && rule.enabled && text.text().len() <= LINTED_BYTES_MAX {
+                self.lint(item, written, has_exceptions);
             }
         }
+        Some(rule)
     }
 
-    fn compile_rule(
+    fn compile_condition(
         &mut self,
         item: &RuleItem,
         source: EventSource,
         condition: &SourceText,
-        options: &LoadOptions,
-    ) -> Result<Rule, RuleError> {
+    ) -> Result<Resolved, RuleError> {
         let expression = parse(condition.text(), DEPTH_MAX).map_err(|error| RuleError {
             code: Code::CompileCondition,
             offset: error.offset,
@@ -190,7 +207,7 @@ impl Builder {
             message: error.message,
             hint: None,
         })?;
-        for warning in lint_warnings(&expression) {
+        for warning in lint_warnings(&expression).into_iter().filter(|it| !condition.is_generated_at(it.offset)) {
             let code = Code::of(warning.kind);
             self.report("rule", &item.name, condition, code, warning.offset, warning.message, None);
         }
@@ -201,48 +218,91 @@ impl Builder {
         reject_unavailable_fields(&expression, source).map_err(condition_error)?;
         let kinds = required_kinds(&expression).map_err(condition_error)?.intersection(source.kinds());
         let root = compile(&expression, &mut self.plan).map_err(condition_error)?;
+        let mut fields = Vec::new();
+        self.plan.visit_fields(root, &mut |field| fields.push(field.clone()));
+        let compiled = CompiledCondition { root, kinds, reads_name: fields.iter().any(depends_on_name) };
+        Ok(Resolved { expression, compiled, fields })
+    }
+
+    fn compile_rule(
+        &mut self,
+        item: &RuleItem,
+        source: EventSource,
+        conditions: &[(Resolved, SourceText)],
+        options: &LoadOptions,
+    ) -> Result<Rule, RuleError> {
         let (output, format) = self.output(item, source, options)?;
         let added = added_fields(item, source, options)?;
-        if kinds.len() > EVENT_KINDS_MAX && item.warn_event_types {
-            let message =
-                "Rule matches too many evt.type values. This has a significant performance penalty.".to_owned();
-            self.report("rule", &item.name, condition, Code::NoEventType, 0, message, None);
-        }
+        conditions.iter().for_each(|(condition, text)| self.use_condition(item, source, condition, text, options));
+        let canonical: Vec<_> = conditions.iter().map(|(condition, _)| condition.expression.to_string()).collect();
+        let correlation = correlation(item, source, &canonical, &format);
+        let steps = || correlation.iter().flat_map(|correlation| &correlation.steps);
+        let keys: Vec<_> = steps().flat_map(|step| step.by.iter().chain(&step.distinct)).cloned().collect();
+        let mut used = format.fields();
+        used.extend(steps().flat_map(|step| &step.stored).map(|(_, field)| field.clone()));
         if item.enabled {
-            self.warn_unavailable(item, condition, &expression, &format, options);
+            self.warn_unavailable_fields(item, &used, "the output contains <NA>", options);
+            self.warn_unavailable_fields(item, &keys, "the correlation never matches", options);
         }
-        if item.enabled && source == EventSource::Syscall {
-            collect_paths(&expression, &mut self.literal_paths);
-            self.host_names.extend(host_names(&expression).into_iter().map(Text::from));
-        }
-        let mut used = Vec::new();
-        self.plan.visit_fields(root, &mut |field| used.push(field.clone()));
-        let reads_name = used.iter().any(depends_on_name);
-        used.extend(added.iter().map(|(_, format)| format).chain([&format]).flat_map(Format::fields));
-        used.iter().try_for_each(|field| check_static(field, options))?;
-        let fields = used.iter().map(|field| field.id).collect();
+        used.extend(conditions.iter().flat_map(|(condition, _)| &condition.fields).cloned());
+        used.extend(added.iter().flat_map(|(_, format)| format.fields()));
+        used.iter().try_for_each(|field| check_usable(field, options))?;
+        let fields = used.iter().chain(&keys).map(|field| field.id).collect();
+        let conditions: Vec<_> = conditions.iter().map(|(condition, _)| condition.compiled).collect();
         let mut tags: Vec<Text> = item.tags.iter().map(|tag| tag.as_str().into()).collect();
         tags.sort();
         tags.dedup();
         Ok(Rule {
             name: item.name.value().into(),
             description: item.description.clone(),
-            condition: expression.to_string(),
+            condition: match &correlation {
+                Some(correlation) => correlation.describe(canonical.iter().map(String::as_str)),
+                None => canonical.concat(),
+            },
             output,
             priority: item.priority,
             source: item.source.as_str().into(),
             tags: tags.into(),
             enabled: item.enabled,
-            kinds,
+            kinds: conditions.iter().fold(KindSet::EMPTY, |kinds, condition| kinds.union(condition.kinds)),
             examples: item.examples.clone(),
             position: item.name.position(),
-            root,
-            reads_name,
+            is_independent: correlation.is_some() || item.sigma.is_some(),
+            correlation: correlation.map(Arc::new),
+            conditions,
+            constants: constants(item),
             fields,
             format,
             added,
             written: written(item),
         })
+    }
+
+    /// Warns about a condition of a valid rule, and collects what it needs from the host.
+    fn use_condition(
+        &mut self,
+        item: &RuleItem,
+        source: EventSource,
+        condition: &Resolved,
+        text: &SourceText,
+        options: &LoadOptions,
+    ) {
+        let Resolved { expression, compiled, .. } = condition;
+        if compiled.kinds.len() > EVENT_KINDS_MAX && item.warn_event_types {
+            let message =
+                "Rule matches too many evt.type values. This has a significant performance penalty.".to_owned();
+            self.report("rule", &item.name, text, Code::NoEventType, 0, message, None);
+        }
+        if item.enabled {
+            self.warn_unavailable(item, text, expression, options);
+        }
+        if item.enabled && source == EventSource::Syscall {
+            // The paths of Sigma rules are mostly parts of command lines, and in lower case.
+            if item.sigma.is_none() {
+                collect_paths(expression, &mut self.literal_paths);
+            }
+            self.host_names.extend(host_names(expression).into_iter().map(Text::from));
+        }
     }
 
     fn output(
@@ -264,7 +324,10 @@ impl Builder {
             text.push(' ');
             text.push_str(&addition.text);
         }
-        let format = parse_format(&text, source)?;
+        if item.sigma.is_some() {
+            text.push_str(&format!(" author=%{}", sigma::AUTHOR));
+        }
+        let format = parse_format(&text, source, |rest| given_name(item, source, rest))?;
         for field in format.fields().iter().filter(|field| field.field().flags.has(FieldFlags::DEPRECATED)) {
             let name = field.field().name;
             let message = format!("usage of deprecated field '{name}' has been detected in the rule output");
@@ -336,10 +399,43 @@ impl Builder {
     }
 }
 
+fn correlation(item: &RuleItem, source: EventSource, conditions: &[String], format: &Format) -> Option<Correlation> {
+    let written = item.correlation.as_ref()?;
+    let steps = written.keyed_steps().zip(conditions).map(|(step, it)| Step { condition: it.clone(), ..step });
+    let mut steps: Vec<_> = steps.collect();
+    for name in format.given_names().collect::<BTreeSet<_>>() {
+        if let Some((step, field)) = split_step(name) {
+            steps[step].stored.extend(FieldRef::parse(field).map(|field| (name.clone(), field)));
+        }
+    }
+    let name = item.name.value().into();
+    Some(Correlation { name, source, within: written.within, is_ordered: written.is_ordered, steps })
+}
+
+fn constants(item: &RuleItem) -> Vec<(Text, FieldValue)> {
+    let Some(sigma) = &item.sigma else { return Vec::new() };
+    let authors: Vec<_> = sigma.authors.iter().map(String::as_str).filter(|author| !author.is_empty()).collect();
+    let value = |text: &str| if text.is_empty() { FieldValue::Missing } else { FieldValue::Text(text.into()) };
+    vec![(sigma::AUTHOR.into(), value(&authors.join(", "))), (sigma::ID.into(), value(&sigma.id))]
+}
+
+/// Returns the length of a name at the start of the text that is not a field of events, if the output may use it.
+fn given_name(item: &RuleItem, source: EventSource, text: &str) -> Option<usize> {
+    let of_correlation = item.correlation.iter().flat_map(|_| [correlation::COUNT, correlation::DURATION]);
+    let mut names = of_correlation.chain(item.sigma.iter().flat_map(|_| [sigma::AUTHOR, sigma::ID]));
+    names.find(|name| text.starts_with(name)).map(str::len).or_else(|| {
+        let steps = item.correlation.as_ref()?.steps.len();
+        let (_, rest) = split_step(text).filter(|(step, _)| *step < steps)?;
+        let (field, length) = longest_prefix(rest)?;
+        let is_printable = field.id.is_of(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
+        is_printable.then_some(text.len() - rest.len() + length)
+    })
+}
+
 fn written(item: &RuleItem) -> WrittenRule {
     let exceptions = item.exceptions.iter();
     WrittenRule {
-        condition: item.condition.text().to_owned(),
+        conditions: item.conditions().iter().map(|(condition, _)| condition.text().to_owned()).collect(),
         output: item.output.text().to_owned(),
         capture: item.capture,
         capture_duration_ms: item.capture_duration_ms,
@@ -358,17 +454,17 @@ fn added_fields(
 ) -> Result<Vec<(Option<Text>, Format)>, RuleError> {
     let fields = additions(item, options).flat_map(|addition| &addition.fields);
     let parsed = fields.map(|field| match field {
-        AddedField::Field(name) => Ok((None, parse_format(&format!("%{name}"), source)?)),
-        AddedField::Formatted { key, format } => Ok((Some(key.clone()), parse_format(format, source)?)),
+        AddedField::Field(name) => Ok((None, parse_format(&format!("%{name}"), source, |_| None)?)),
+        AddedField::Formatted { key, format } => Ok((Some(key.clone()), parse_format(format, source, |_| None)?)),
     });
     parsed.collect()
 }
 
 /// Parses a format that prints missing fields as `<NA>`. Only fields of the event source are allowed.
-fn parse_format(text: &str, source: EventSource) -> Result<Format, RuleError> {
+fn parse_format(text: &str, source: EventSource, given: impl Fn(&str) -> Option<usize>) -> Result<Format, RuleError> {
     let output_error =
         |offset, message, hint| RuleError { code: Code::CompileOutput, offset, macro_name: None, message, hint };
-    let format = Format::parse(&format!("*{text}"))
+    let format = Format::parse_with(&format!("*{text}"), given)
         .map_err(|error| output_error(error.offset.saturating_sub(1), error.message, error.hint))?;
     match format.fields().iter().find(|field| !field.id.is_of(source)) {
         None => Ok(format),
@@ -380,8 +476,13 @@ fn parse_format(text: &str, source: EventSource) -> Result<Format, RuleError> {
     }
 }
 
-/// Fails for a `static.*` field that is not configured.
-fn check_static(field: &FieldRef, options: &LoadOptions) -> Result<(), RuleError> {
+/// Fails for a `static.*` field that is not configured, and for `proc.akey`.
+fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), RuleError> {
+    if field.id == FieldId::ProcAkey {
+        let (message, hint) =
+            ("proc.akey is only usable in 'by'".to_owned(), Some("use proc.key or proc.pkey".to_owned()));
+        return Err(RuleError { code: Code::CompileCondition, offset: 0, macro_name: None, message, hint });
+    }
     let is_named = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
     if field.id != FieldId::Static || options.static_fields.iter().any(is_named) {
         return Ok(());

@@ -15,7 +15,8 @@ use crate::field::{Class, FieldRef};
 /// A rule as written, after all overrides.
 #[derive(Debug, Clone)]
 pub(crate) struct WrittenRule {
-    pub(crate) condition: String,
+    /// Its condition, or that of each step.
+    pub(crate) conditions: Vec<String>,
     pub(crate) output: String,
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
@@ -98,7 +99,9 @@ impl RuleSet {
 
     fn rule_json(&self, rule: &Rule) -> Value {
         let written = &rule.written;
-        let parts = Parts::of(&written.condition);
+        let conditions = written.conditions.iter().map(String::as_str);
+        let parts = Parts::of(conditions.clone());
+        let steps = rule.correlation.as_ref().map(|correlation| correlation.describe(conditions));
         let output_fields: BTreeSet<String> = rule.format.fields().iter().map(ToString::to_string).collect();
         let exceptions = &written.exceptions;
         let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
@@ -106,7 +109,7 @@ impl RuleSet {
         json!({
             "info": {
                 "name": &*rule.name,
-                "condition": written.condition,
+                "condition": steps.unwrap_or_else(|| written.conditions.concat()),
                 "priority": rule.priority.name(),
                 "output": written.output,
                 "description": rule.description,
@@ -135,7 +138,7 @@ impl RuleSet {
     }
 
     fn macro_json(&self, written: &WrittenMacro) -> Value {
-        let parts = Parts::of(&written.condition);
+        let parts = Parts::of([&*written.condition]);
         let kinds = written.resolved.as_ref().and_then(|resolved| required_kinds(resolved).ok());
         let events: Vec<&str> = kinds.iter().flat_map(|kinds| kinds.iter()).map(EventKind::name).collect();
         json!({
@@ -199,11 +202,9 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
 }
 
 impl Parts {
-    fn of(condition: &str) -> Self {
+    fn of<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Self {
         let mut parts = Self::default();
-        if let Ok(expression) = parse(condition, DEPTH_MAX) {
-            parts.add(&expression);
-        }
+        conditions.into_iter().flat_map(|condition| parse(condition, DEPTH_MAX)).for_each(|it| parts.add(&it));
         parts
     }
 

@@ -6,8 +6,8 @@ use aho_corasick::automaton::OverlappingState;
 use aho_corasick::{AhoCorasick, Anchored, Input, StartKind};
 use rustc_hash::FxHashMap;
 
-use crate::condition::{NecessaryTests, Pattern, Program, length_bit};
-use crate::field::{FieldRef, Fields};
+use crate::condition::{NecessaryTests, Pattern, Program, Source, length_bit};
+use crate::field::Fields;
 
 /// Minimum number of rules for a substring search: it reads the whole text, and for fewer rules that costs more than
 /// evaluating them. Exact and prefix lookups are faster even for a single rule. Measured with the official rules.
@@ -27,7 +27,7 @@ pub(crate) struct Index {
 /// The lookup for one field.
 #[derive(Debug)]
 struct Lookup {
-    field: FieldRef,
+    field: Source,
     exact: FxHashMap<Box<[u8]>, Vec<Place>>,
     /// The [`length_bit`] of each text in `exact`.
     lengths: u64,
@@ -110,14 +110,14 @@ impl Index {
 
 /// A lookup under construction.
 struct LookupBuilder<'a> {
-    field: &'a FieldRef,
+    field: &'a Source,
     exact: Postings<'a>,
     prefix: Postings<'a>,
     within: Postings<'a>,
 }
 
 impl<'a> LookupBuilder<'a> {
-    fn new(field: &'a FieldRef) -> Self {
+    fn new(field: &'a Source) -> Self {
         Self { field, exact: Postings::default(), prefix: Postings::default(), within: Postings::default() }
     }
 
@@ -147,7 +147,7 @@ impl Lookup {
     }
 
     fn find<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
-        fields.any_value(&self.field, |value| {
+        self.field.any_value(fields, |value| {
             if let Some(text) = value.as_bytes() {
                 if self.lengths & length_bit(text.len()) != 0
                     && let Some(places) = self.exact.get(text)
@@ -185,7 +185,7 @@ impl Search {
 fn patterns<'a>(
     program: &'a Program,
     necessary: &'a NecessaryTests,
-) -> impl Iterator<Item = (&'a FieldRef, Mode, &'a [u8])> {
+) -> impl Iterator<Item = (&'a Source, Mode, &'a [u8])> {
     necessary
         .tests
         .iter()
@@ -202,9 +202,9 @@ fn patterns<'a>(
 /// Removes tests whose lookup would be used by too few rules.
 fn worthwhile(program: &Program, mut necessary: Vec<Option<Rc<NecessaryTests>>>) -> Vec<Option<Rc<NecessaryTests>>> {
     loop {
-        let keys: Vec<Vec<(&FieldRef, Mode)>> =
+        let keys: Vec<Vec<(&Source, Mode)>> =
             necessary.iter().map(|necessary| lookups_of(program, necessary.as_deref())).collect();
-        let mut served: Vec<((&FieldRef, Mode), usize)> = Vec::new();
+        let mut served: Vec<((&Source, Mode), usize)> = Vec::new();
         for key in keys.iter().flatten() {
             match served.iter_mut().find(|(known, _)| known == key) {
                 Some((_, rules)) => *rules += 1,
@@ -226,7 +226,7 @@ fn worthwhile(program: &Program, mut necessary: Vec<Option<Rc<NecessaryTests>>>)
 }
 
 /// Returns the fields and modes of the tests without duplicates.
-fn lookups_of<'a>(program: &'a Program, necessary: Option<&NecessaryTests>) -> Vec<(&'a FieldRef, Mode)> {
+fn lookups_of<'a>(program: &'a Program, necessary: Option<&NecessaryTests>) -> Vec<(&'a Source, Mode)> {
     let mut keys = Vec::new();
     for test in necessary.into_iter().flat_map(|necessary| &necessary.tests) {
         let Some((field, patterns)) = program.patterns(*test) else { continue };

@@ -1,5 +1,7 @@
 //! Lints: finds valid rules that are probably wrong.
 
+use std::sync::Arc;
+
 use super::build::Builder;
 use super::file::item::RuleItem;
 use super::file::source::SourceText;
@@ -8,12 +10,13 @@ use super::unreachable_rules::{Reachability, unreachable_rules};
 use super::{Matching, RuleFile, RuleSet};
 use crate::condition::ast::Expression;
 use crate::condition::contradiction;
-use crate::condition::{DEPTH_MAX, impossible_event_types, parse, requirements};
+use crate::condition::{Compiler, DEPTH_MAX, impossible_event_types, parse, requirements};
+use crate::event::kinds;
 
 impl Builder {
-    /// Checks the condition and the exceptions of a valid rule.
-    pub(crate) fn lint(&mut self, item: &RuleItem) {
-        let condition = self.substitute_lists(item.condition.clone());
+    /// Checks a condition of a valid rule, and the exceptions if they apply to it.
+    pub(crate) fn lint(&mut self, item: &RuleItem, condition: &SourceText, has_exceptions: bool) {
+        let condition = self.substitute_lists(condition.clone());
         let Ok(written) = parse(condition.text(), DEPTH_MAX) else { return };
         for check in impossible_event_types(&written) {
             let hint = Some("'rules list --events' shows the event types".to_owned());
@@ -28,7 +31,7 @@ impl Builder {
             self.report("rule", &item.name, &condition, Code::LintNeverTrue, offset, message, None);
             return;
         }
-        for exception in &item.exceptions {
+        for exception in item.exceptions.iter().filter(|_| has_exceptions) {
             for alternative in exception.alternatives() {
                 let text = self.substitute_lists(alternative);
                 let Some(excepted) = self.parsed(&text) else { continue };
@@ -69,7 +72,19 @@ pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
         };
         Some(about_rule(rules, files, rule, code, message, hint))
     });
-    lints.collect()
+    lints.chain(unfiltered(rules, files)).collect()
+}
+
+/// Finds the rules that make the kernel report the most frequent event of a host.
+fn unfiltered(rules: &RuleSet, files: &[RuleFile]) -> impl Iterator<Item = Diagnostic> {
+    let mut compiler = Compiler::new(Arc::clone(rules.plan()), false);
+    compiler.begin(Some(kinds::OPENAT));
+    let enabled = rules.rules().iter().enumerate().filter(|(_, rule)| rule.enabled);
+    enabled.filter(move |(_, rule)| rule.prefilter(kinds::OPENAT, &mut compiler).pass_every_read()).map(|(rule, _)| {
+        let message = "every open for reading is passed to the agent, which slows down all programs".to_owned();
+        let hint = "the kernel cannot test names of processes; add a test of fd.name or fd.directory".to_owned();
+        about_rule(rules, files, rule, Code::LintUnfiltered, message, Some(hint))
+    })
 }
 
 fn about_rule(

@@ -12,7 +12,8 @@ fn lints(yaml: &str) -> String {
         let position = &lint.locations.last().expect("every lint has a position").position;
         format!("{}:{} {} {}", position.line, position.column, lint.code.name(), lint.message)
     };
-    lints.iter().map(line).collect::<Vec<_>>().join("\n")
+    // Most of these rules test all opens. The tests of correlations and of the official rules cover that lint.
+    lints.iter().filter(|lint| lint.code != Code::LintUnfiltered).map(line).collect::<Vec<_>>().join("\n")
 }
 
 #[track_caller]
@@ -100,7 +101,7 @@ fn appended_or_and_impossible_event_type_are_reported() {
 }
 
 #[test]
-fn one_official_rule_is_shadowed() {
+fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
     let Some(folder) = directory("rules") else { return };
     let names = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
     let files =
@@ -108,7 +109,13 @@ fn one_official_rule_is_shadowed() {
     let lints = RuleSet::lint(&files, &LoadOptions::default());
     // It is shadowed by the rule for network tools in any container.
     let found: Vec<_> = lints.iter().map(|lint| (lint.code, lint.rule())).collect();
-    assert_eq!(found, [(Code::LintShadowed, Some("Network Tool Executed During NPM Package Install"))]);
+    assert_eq!(
+        found,
+        [
+            (Code::LintShadowed, Some("Network Tool Executed During NPM Package Install")),
+            (Code::LintUnfiltered, Some("Exfiltrating Artifacts via Kubernetes Control Plane"))
+        ]
+    );
 }
 
 /// Checks the warnings for a live source that captures these event types.

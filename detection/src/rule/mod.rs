@@ -17,13 +17,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use options::{AddedField, Addition, LoadOptions, Matching, Selector, Switch};
-pub use report::{Code, Diagnostic, FileReport, LoadReport, Location, Position};
+pub use report::{Code, Diagnostic, FileReport, LoadReport, Location, Position, SigmaReport};
 use tiercel_alert::{FieldValue, Priority, Text};
 use tiercel_config::yaml;
 
 use crate::condition::{NodeId, Plan, with_deep_stack};
+use crate::correlation::Correlation;
 use crate::event::KindSet;
-use crate::example::FieldMap;
+use crate::example::Example;
 use crate::field::{FieldId, Fields};
 use crate::output::Format;
 
@@ -41,18 +42,18 @@ pub struct RuleFile {
 
 #[derive(Debug, Clone, Default)]
 pub struct Examples {
-    /// Events that the rule must match.
-    pub fires: Vec<FieldMap>,
-    /// Events that the rule must not match.
-    pub quiet: Vec<FieldMap>,
+    /// Each must cause an alert.
+    pub fires: Vec<Example>,
+    /// None may cause an alert.
+    pub quiet: Vec<Example>,
 }
 
-/// A valid rule.
+/// A valid rule or correlation.
 #[derive(Debug, Clone)]
 pub struct Rule {
     pub name: Text,
     pub description: String,
-    /// The condition in canonical form, including exceptions, lists and macros.
+    /// The condition in canonical form, including exceptions, lists and macros. For a correlation, its steps with theirs.
     pub condition: String,
     /// The output format, including appended parts.
     pub output: String,
@@ -67,8 +68,13 @@ pub struct Rule {
     pub examples: Examples,
     /// Position of the definition.
     pub position: Position,
-    root: NodeId,
-    reads_name: bool,
+    pub correlation: Option<Arc<Correlation>>,
+    /// Its condition, or that of each step.
+    pub(crate) conditions: Vec<CompiledCondition>,
+    /// It is evaluated whatever [`Matching`] says, and hides no other rule: a correlation, or a Sigma rule.
+    pub(crate) is_independent: bool,
+    /// Values that each of its alerts has.
+    pub(crate) constants: Vec<(Text, FieldValue)>,
     /// All fields in the condition and the output.
     fields: BTreeSet<FieldId>,
     format: Format,
@@ -77,17 +83,15 @@ pub struct Rule {
     written: describe::WrittenRule,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CompiledCondition {
+    pub(crate) root: NodeId,
+    pub(crate) kinds: KindSet,
+    /// Whether it depends on file names.
+    pub(crate) reads_name: bool,
+}
+
 impl Rule {
-    /// Returns whether the condition depends on file names.
-    pub(crate) fn reads_name(&self) -> bool {
-        self.reads_name
-    }
-
-    /// Returns the compiled condition.
-    pub(crate) fn root(&self) -> NodeId {
-        self.root
-    }
-
     /// Returns the output format.
     pub(crate) fn format(&self) -> &Format {
         &self.format
@@ -130,6 +134,7 @@ impl std::fmt::Display for ExampleFailure {
 pub struct RuleSet {
     rules: Vec<Rule>,
     matching: Matching,
+    pub(crate) correlation_memory: usize,
     plan: Arc<Plan>,
     literal_paths: BTreeSet<Text>,
     definitions: Arc<describe::Definitions>,
@@ -171,18 +176,25 @@ impl RuleSet {
     fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> (Self, LoadReport, Vec<Diagnostic>) {
         let mut merged = file::merge::MergedItems::new(options.lacks_plugins);
         files.iter().for_each(|file| merged.add_file(&file.name, &file.text));
+        merged.resolve_sigma_correlations();
         let mut builder = build::Builder::new(merged, lint);
         let rules = builder.rules(options);
         let definitions = Arc::new(builder.definitions());
         let (merged, plan, literal_paths, host_names) = builder.finish();
         let report = LoadReport {
             files: merged.reports,
+            sigma: merged.sigma.report,
             rules_loaded: rules.len(),
             rules_enabled: rules.iter().filter(|rule| rule.enabled).count(),
         };
         let (matching, static_fields) = (options.matching, options.static_fields.as_slice().into());
         let plan = Arc::new(plan);
-        (Self { rules, matching, plan, literal_paths, definitions, host_names, static_fields }, report, merged.lints)
+        let correlation_memory = options.correlation_memory;
+        (
+            Self { rules, matching, correlation_memory, plan, literal_paths, definitions, host_names, static_fields },
+            report,
+            merged.lints,
+        )
     }
 
     pub(crate) fn static_fields(&self) -> Arc<[(Text, Text)]> {

@@ -2,7 +2,9 @@
 
 use tiercel_alert::{Priority, Text};
 
+use crate::correlation;
 use crate::event::{EventSource, KindSet};
+use crate::wildcard::matches_wildcard;
 
 /// How many rules can match an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,6 +20,10 @@ pub enum Matching {
 pub struct LoadOptions {
     /// Rules with a lower priority are not loaded.
     pub minimum_priority: Priority,
+    /// Sigma rules with a lower level are not loaded, unless an override raises their priority.
+    pub minimum_sigma_level: Priority,
+    /// Limit for the state of all correlations, in bytes.
+    pub correlation_memory: usize,
     /// How many rules can match an event.
     pub matching: Matching,
     /// Add container and Kubernetes fields to the output of every rule, as Falco does by default.
@@ -43,6 +49,8 @@ impl Default for LoadOptions {
     fn default() -> Self {
         Self {
             minimum_priority: Priority::Debug,
+            minimum_sigma_level: Priority::Informational,
+            correlation_memory: correlation::MEMORY_BYTES,
             matching: Matching::First,
             append_output: true,
             additions: Vec::new(),
@@ -121,18 +129,6 @@ pub enum AddedField {
         key: Text,
         format: String,
     },
-}
-
-fn matches_wildcard(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let first = parts.next().unwrap_or_default();
-    let Some(mut rest) = text.strip_prefix(first) else { return false };
-    let Some(last) = parts.next_back() else { return rest.is_empty() };
-    for part in parts {
-        let Some(at) = rest.find(part) else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(last)
 }
 
 #[cfg(test)]

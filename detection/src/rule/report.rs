@@ -1,5 +1,7 @@
 //! Errors and warnings of rule files, with Falco's codes, the position and a hint.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::condition::LintWarningKind;
@@ -39,6 +41,7 @@ pub enum Code {
     LintDeadException,
     LintShadowed,
     LintEventType,
+    LintUnfiltered,
 }
 
 impl Code {
@@ -103,6 +106,7 @@ impl Code {
             Self::LintDeadException => ("LINT_DEAD_EXCEPTION", "Exception never matches"),
             Self::LintShadowed => ("LINT_SHADOWED", "Rule is shadowed by an earlier rule"),
             Self::LintEventType => ("LINT_EVENT_TYPE", "Test matches no event type"),
+            Self::LintUnfiltered => ("LINT_UNFILTERED", "Condition needs every open for reading"),
         }
     }
 }
@@ -201,6 +205,8 @@ impl std::fmt::Display for Diagnostic {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FileReport {
     pub name: String,
+    /// Such files have one rule each, so only those with problems are printed.
+    pub is_sigma: bool,
     /// Errors. The affected items are not loaded.
     pub errors: Vec<Diagnostic>,
     /// Warnings. The affected items are loaded.
@@ -233,6 +239,34 @@ pub struct LoadReport {
     pub rules_enabled: usize,
     /// Number of loaded rules, including disabled ones.
     pub rules_loaded: usize,
+    pub sigma: SigmaReport,
+}
+
+/// What has become of the rules and correlations in Sigma files.
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
+pub struct SigmaReport {
+    pub loaded: usize,
+    /// Those below the minimum level or priority.
+    pub below_level: usize,
+    /// Those for other log sources, by the name of the source.
+    pub other_sources: BTreeMap<String, usize>,
+    /// Those with an error or a warning that says why.
+    pub rejected: usize,
+}
+
+impl std::fmt::Display for SigmaReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Sigma: {} loaded, {} rejected", self.loaded, self.rejected)?;
+        if self.below_level > 0 {
+            write!(f, ", {} below the minimum level", self.below_level)?;
+        }
+        if self.other_sources.is_empty() {
+            return Ok(());
+        }
+        let sources: Vec<_> = self.other_sources.iter().map(|(source, count)| format!("{source} {count}")).collect();
+        let skipped: usize = self.other_sources.values().sum();
+        write!(f, ", {skipped} skipped for their log source ({})", sources.join(", "))
+    }
 }
 
 impl LoadReport {
@@ -275,7 +309,7 @@ impl LoadReport {
 
 impl std::fmt::Display for LoadReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for file in &self.files {
+        for file in self.files.iter().filter(|file| !(file.is_sigma && file.status() == "Ok")) {
             writeln!(f, "{}: {}", file.name, file.status())?;
             for (title, items) in [("Errors", &file.errors), ("Warnings", &file.warnings)] {
                 if !items.is_empty() {
@@ -285,6 +319,9 @@ impl std::fmt::Display for LoadReport {
                     writeln!(f, "{item}")?;
                 }
             }
+        }
+        if self.sigma != SigmaReport::default() {
+            writeln!(f, "{}", self.sigma)?;
         }
         write!(f, "{} rules loaded, {} enabled", self.rules_loaded, self.rules_enabled)
     }

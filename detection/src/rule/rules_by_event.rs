@@ -46,8 +46,11 @@ pub(crate) struct Group {
 pub(crate) struct Entry {
     /// Index in the rule set.
     pub(crate) rule: usize,
+    /// The step, if the rule is a correlation.
+    pub(crate) step: Option<usize>,
     pub(crate) condition: Link,
     pub(crate) reads_name: bool,
+    pub(crate) is_independent: bool,
 }
 
 impl RulesByEvent {
@@ -99,15 +102,15 @@ impl Group {
         cache: &mut NecessaryTestsCache,
     ) -> Self {
         compiler.begin_case(kind, case);
-        let wanted = rules
-            .iter()
-            .enumerate()
-            .filter(|(_, rule)| rule.enabled && kind.is_none_or(|kind| rule.kinds.contains(kind)));
         let mut entries = Vec::new();
-        for (index, rule) in wanted {
-            let condition = compiler.add(rule.root());
-            if condition != Link::NEVER {
-                entries.push(Entry { rule: index, condition, reads_name: rule.reads_name() });
+        for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.enabled) {
+            let conditions = rule.conditions.iter().enumerate();
+            for (step, it) in conditions.filter(|(_, it)| kind.is_none_or(|kind| it.kinds.contains(kind))) {
+                let (step, condition) = (rule.correlation.as_ref().map(|_| step), compiler.add(it.root));
+                if condition != Link::NEVER {
+                    let (reads_name, is_independent) = (it.reads_name, rule.is_independent);
+                    entries.push(Entry { rule: index, step, condition, reads_name, is_independent });
+                }
             }
         }
         let necessary = entries.iter().map(|entry| cache.get(compiler, entry.condition)).collect();
@@ -128,9 +131,9 @@ impl Group {
 
 fn distinct_kind_sets(rules: &[Rule]) -> Vec<KindSet> {
     let mut sets = Vec::new();
-    for rule in rules.iter().filter(|rule| rule.enabled) {
-        if !sets.contains(&rule.kinds) {
-            sets.push(rule.kinds);
+    for condition in rules.iter().filter(|rule| rule.enabled).flat_map(|rule| &rule.conditions) {
+        if !sets.contains(&condition.kinds) {
+            sets.push(condition.kinds);
         }
     }
     sets

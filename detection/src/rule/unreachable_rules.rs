@@ -46,8 +46,10 @@ fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
     let mut earlier = Earlier::default();
     let mut found = Vec::new();
     for entry in &group.entries {
-        found.push((entry.rule, earlier.covering(program, entry)));
-        earlier.add(program, *entry);
+        found.push((entry.rule, earlier.covering(program, entry).filter(|_| !entry.is_independent)));
+        if !entry.is_independent {
+            earlier.add(program, *entry);
+        }
     }
     found
 }

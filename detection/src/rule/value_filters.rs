@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::RuleSet;
+use super::{Rule, RuleSet};
 use crate::condition::Compiler;
 use crate::condition::kernel_prefilter;
 use crate::event::EventKind;
@@ -14,13 +14,19 @@ impl RuleSet {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let of_kind = |kind| {
             compiler.begin(Some(kind));
-            let rules = self.rules().iter().filter(|rule| rule.enabled && rule.kinds.contains(kind));
-            let terms = rules.fold(Terms::none(), |terms, rule| {
-                let condition = compiler.add(rule.root());
-                terms.or(kernel_prefilter(compiler.program(), kind, condition))
-            });
-            KindFilter::new(terms)
+            let rules = self.rules().iter().filter(|rule| rule.enabled);
+            KindFilter::new(rules.fold(Terms::none(), |terms, rule| terms.or(rule.prefilter(kind, &mut compiler))))
         };
         ValueFilters(EventKind::all().map(of_kind).collect())
+    }
+}
+
+impl Rule {
+    /// Returns the kernel tests for all its conditions. The compiler must have begun this kind of event.
+    pub(super) fn prefilter(&self, kind: EventKind, compiler: &mut Compiler) -> Terms {
+        self.conditions.iter().filter(|it| it.kinds.contains(kind)).fold(Terms::none(), |terms, it| {
+            let condition = compiler.add(it.root);
+            terms.or(kernel_prefilter(compiler.program(), kind, condition))
+        })
     }
 }

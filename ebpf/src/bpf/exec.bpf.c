@@ -96,6 +96,7 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 	struct inode *inode = BPF_CORE_READ(file, f_inode);
 
 	fill_open_file(&record->exe, file);
+	record->exe_generation = generation_of((u64)inode);
 	record->exe_changed_ns = changed_ns(inode);
 	record->exe_modified_ns = modified_ns(inode);
 	if (may_write((u64)BPF_CORE_READ(task, cred), (u64)inode))

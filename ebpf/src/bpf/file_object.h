@@ -51,6 +51,22 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 	return append_kernel_bytes(&scratch->in_layer, sizeof(scratch->in_layer));
 }
 
+/*
+ * Returns what tells a file from deleted ones that had its inode number. An overlay has none of its own; the upper
+ * layer's counts, because that is the same for the process that writes the file and for the one that runs it.
+ */
+__noinline u32 generation_of(u64 inode_address)
+{
+	struct inode *inode = (void *)inode_address;
+	struct layers layers = {};
+
+	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC; depth++) {
+		read_layers(&layers, inode);
+		inode = layer_inode(&layers, layers.upper);
+	}
+	return BPF_CORE_READ(inode, i_generation);
+}
+
 /* `file` is null for a directory that is not open. */
 static __always_inline void fill_file(struct file_object *out, const struct path *path, struct inode *inode,
 				      struct file *file)

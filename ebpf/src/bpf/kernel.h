@@ -79,6 +79,7 @@ struct inode {
 	struct super_block *i_sb;
 	unsigned long i_ino;
 	unsigned int i_nlink;
+	unsigned int i_generation;
 	struct hlist_head i_dentry;
 	void *i_private;
 	/* since 6.11 */

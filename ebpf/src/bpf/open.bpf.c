@@ -70,6 +70,7 @@ __noinline int record_open(void)
 	if (!is_ring_request(scratch))
 		fill_call_header(&record->header, scratch, RECORD_OPEN);
 	fill_open_flags(record, scratch);
+	record->generation = file ? generation_of((u64)BPF_CORE_READ(file, f_inode)) : 0;
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
 	/* Below the level at which the rate limit of the cgroup starts, because other CPUs write meanwhile. */
 	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))

@@ -169,6 +169,8 @@ struct exec_record {
 	u32 flags;
 	struct span inherited;
 	struct descriptors descriptors;
+	u32 exe_generation;
+	u32 padding;
 };
 
 struct fork_record {
@@ -199,6 +201,8 @@ struct open_record {
 	struct span origin;
 	/* Another thread may have replaced the descriptor before `file` was read. */
 	u32 uncertain;
+	u32 generation;
+	u32 padding;
 };
 
 struct network_record {

@@ -107,8 +107,16 @@ impl FieldName {
 
     /// Returns what the value is. Names of counters and of processes are common words, so they need a number.
     pub(super) fn meaning(&self, is_number: bool) -> Meaning {
+        // A field of a step of a correlation means the same as that of the event.
+        if let Some(rest) =
+            self.0.strip_prefix("step").and_then(|rest| rest.strip_prefix(|it: char| it.is_ascii_digit()))
+            && let Some(name) = rest.strip_prefix('.')
+        {
+            return Self(name.to_owned()).meaning(is_number);
+        }
         match self.as_str() {
-            "ct.id" | "fd.uid" => return Meaning::Changing,
+            "ct.id" | "fd.uid" | "correlation.steps" => return Meaning::Changing,
+            "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => return Meaning::Changing,
             "container.name" => return Meaning::Container,
             "container.image" | "container.image.name" => return Meaning::Image,
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => return Meaning::Pod,
@@ -136,7 +144,10 @@ impl FieldName {
             ("request" | "client", "token") => Meaning::Changing,
             (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port") if is_number => Meaning::Changing,
             (_, "lport" | "rport") | ("local" | "remote" | "peer", "port") if is_number => Meaning::Port,
-            (_, "cmdline" | "pcmdline" | "acmdline" | "exeline" | "commandline" | "command" | "cmd")
+            (
+                _,
+                "cmdline" | "pcmdline" | "acmdline" | "exeline" | "commandline" | "pcommandline" | "command" | "cmd",
+            )
             | (_, "args" | "aargs" | "uargs") => Meaning::Command,
             _ if self.0.split('.').any(|word| IDENTIFIERS.contains(word)) => Meaning::Identifier,
             _ => Meaning::Other,

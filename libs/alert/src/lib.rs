@@ -37,6 +37,8 @@ pub struct ProcessSummary {
     pub command_line: Text,
     /// Name of the effective user.
     pub user: Text,
+    /// `proc.tree`. Only the process that has caused an alert has it, and not from earlier releases.
+    pub tree: Option<Text>,
 }
 
 impl ProcessSummary {

@@ -168,6 +168,9 @@ pub struct Exec {
     /// Its descriptors 3 to 63.
     #[serde(deserialize_with = "or_default")]
     pub inherited: Vec<InheritedDescriptor>,
+    /// Tells the executable from deleted files with the same inode number.
+    #[serde(deserialize_with = "or_default")]
+    pub exe_generation: u32,
 }
 
 /// The type of a descriptor above the standard streams.
@@ -279,6 +282,9 @@ pub struct Open {
     /// Another thread may have replaced the file descriptor before `file` was read.
     #[serde(deserialize_with = "or_default")]
     pub uncertain: bool,
+    /// Tells the file from deleted ones with the same inode number.
+    #[serde(deserialize_with = "or_default")]
+    pub generation: u32,
 }
 
 /// A socket address.

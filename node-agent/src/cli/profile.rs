@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use tiercel_agent::capture::Progress;
 use tiercel_agent::input::Input;
 use tiercel_agent::{rules, scap};
-use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, RuleSet};
+use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, Rule, RuleSet};
 
 use super::stdout;
 
@@ -56,7 +56,7 @@ impl Cost {
 /// Prints a table of the rules, starting with the most expensive one. Returns false if a rule is invalid.
 pub(super) fn profile(arguments: &Arguments) -> anyhow::Result<bool> {
     let (files, path) = arguments.files()?;
-    let (set, report) = RuleSet::load(&rules::read(files)?, &LoadOptions::default());
+    let (set, report) = RuleSet::load(&rules::read_with_sigma(files)?, &LoadOptions::default());
     if !report.is_ok() {
         eprintln!("{report}");
     }
@@ -141,8 +141,9 @@ impl Profiler {
 
     fn print(&self, out: &mut impl Write) -> std::io::Result<()> {
         let rules = self.engine.rules().rules();
-        let mut rows: Vec<(&str, Cost)> =
-            rules.iter().map(|rule| &*rule.name).zip(self.costs.iter().copied()).collect();
+        let name =
+            |rule: &Rule| format!("{}{}", rule.name, if rule.correlation.is_some() { " (any step)" } else { "" });
+        let mut rows: Vec<_> = rules.iter().map(name).zip(self.costs.iter().copied()).collect();
         rows.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.time));
         writeln!(
             out,

@@ -7,12 +7,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use tiercel_agent::config::RulesConfig;
 use tiercel_agent::detect::default_threads;
 use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
-use tiercel_agent::rules;
-use tiercel_detection::{Engine, OutputContext, RuleSet};
+use tiercel_agent::rules::{self, builtin};
+use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleSet};
 
 use super::{OutputFormat, stdout};
 
@@ -34,18 +33,21 @@ pub(super) struct Arguments {
 pub(super) fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let is_audit = is_audit_log(&arguments.file)?;
-    let config = RulesConfig { files: arguments.rules.clone(), with_audit: is_audit, ..RulesConfig::default() };
-    let loaded = rules::load(&config)?;
-    if !loaded.report.is_ok() {
-        eprintln!("{}", loaded.report);
+    let files = match arguments.rules[..] {
+        [] if is_audit => builtin::with_audit(),
+        [] => builtin::files(),
+        _ => rules::read_with_sigma(&arguments.rules)?,
+    };
+    let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
+    if !report.is_ok() {
+        eprintln!("{report}");
     }
-    let is_ok = loaded.report.is_ok();
     if is_audit {
-        audit_log(arguments, loaded.rules, out)?;
+        audit_log(arguments, rules, out)?;
     } else {
-        capture(arguments, loaded.rules, out)?;
+        capture(arguments, rules, out)?;
     }
-    Ok(is_ok)
+    Ok(report.is_ok())
 }
 
 /// Replays a capture file.

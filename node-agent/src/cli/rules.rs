@@ -36,7 +36,7 @@ pub(super) enum Command {
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Evaluate events from a file with one JSON object of fields per line. Print alerts as JSON, as in Falco
+    /// Evaluate events from a file with one JSON object of fields per line, at the time in evt.rawtime. Print alerts as JSON, as in Falco
     Eval {
         /// Rule files and directories
         #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
@@ -99,12 +99,13 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
 
 fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    let files = rules::read(files)?;
+    let files = rules::read_with_sigma(files)?;
     let options = LoadOptions { recorded: Some(recorded_kinds()), ..LoadOptions::default() };
     let (report, lints) = RuleSet::check(&files, &options);
     if json {
         let mut result = report.to_json();
         result["lints"] = lints.iter().map(Diagnostic::to_json).collect();
+        result["sigma"] = serde_json::to_value(&report.sigma)?;
         writeln!(out, "{result}")?;
         return Ok(report.is_ok());
     }
@@ -127,7 +128,8 @@ fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
     for rule in set.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
-        writeln!(out, "{:<13} {}{state}", rule.priority.name(), rule.name)?;
+        let kind = if rule.correlation.is_some() { " (correlation)" } else { "" };
+        writeln!(out, "{:<13} {}{kind}{state}", rule.priority.name(), rule.name)?;
         let description = rule.description.split_whitespace().collect::<Vec<_>>().join(" ");
         writeln!(out, "{:<13} {description}", "")?;
         writeln!(out, "{:<13} tags: {}\n", "", rule.tags.join(", "))?;
@@ -165,7 +167,8 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
 fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
-    if !report.is_ok() {
+    // A misspelt key of an example is only a warning.
+    if !report.is_ok() || report.warnings().next().is_some() {
         writeln!(out, "{report}")?;
     }
     let mut engine = Engine::new(set, output_context());
@@ -188,7 +191,8 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
 fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let matching = if all { Matching::All } else { Matching::First };
-    let (set, report) = RuleSet::load(&rules::read(files)?, &LoadOptions { matching, ..LoadOptions::default() });
+    let (set, report) =
+        RuleSet::load(&rules::read_with_sigma(files)?, &LoadOptions { matching, ..LoadOptions::default() });
     if !report.is_ok() {
         eprintln!("{report}");
     }
@@ -225,7 +229,7 @@ fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
 }
 
 fn files_or_builtin(files: &[PathBuf]) -> Result<Vec<RuleFile>, rules::ReadError> {
-    if files.is_empty() { Ok(builtin::files()) } else { rules::read(files) }
+    if files.is_empty() { Ok(builtin::files()) } else { rules::read_with_sigma(files) }
 }
 
 /// Returns a fixed context, so that the output is the same on every machine.

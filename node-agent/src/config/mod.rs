@@ -105,6 +105,8 @@ pub struct SnapshotConfig {
 pub struct RulesConfig {
     /// Files and directories.
     pub files: Vec<PathBuf>,
+    /// Sigma files, and directories that have them at any depth.
+    pub sigma_files: Vec<PathBuf>,
     /// Whether the agent runs without those that do not exist.
     pub skip_missing: bool,
     /// Whether the built-in rules are loaded before them. They are always loaded if there are no other rules.

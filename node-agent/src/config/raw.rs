@@ -59,6 +59,9 @@ pub(super) struct RawRules {
     /// Rules with a lower priority are not loaded. Default: debug.
     #[schemars(extend("examples" = ["critical", "error", "warning", "notice", "informational", "debug"]))]
     pub(super) minimum_priority: Option<Located<String>>,
+    pub(super) sigma: RawSigma,
+    /// Limit for the partial matches of all correlations. Default: 8MiB.
+    pub(super) correlation_memory: Option<Located<ByteSize>>,
     /// Reload the rules when a file changes. Default: true.
     pub(super) watch: Option<bool>,
     /// Threads that evaluate rules. Default: 0, one for each core, at most 4.
@@ -66,6 +69,17 @@ pub(super) struct RawRules {
     /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A bundle replaces `files`
     /// and `builtin`.
     pub(super) public_keys: Vec<Located<String>>,
+}
+
+/// Rules in the format of Sigma. They are loaded before `rules.files`, which can override them.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawSigma {
+    /// Sigma files, or directories that are read recursively.
+    pub(super) files: Vec<PathBuf>,
+    /// Sigma rules with a lower level are not loaded, also from other files and bundles. Default: medium.
+    #[schemars(extend("examples" = ["informational", "low", "medium", "high", "critical"]))]
+    pub(super) minimum_level: Option<Located<String>>,
 }
 
 /// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded before `rules.files`.

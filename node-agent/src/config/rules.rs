@@ -1,15 +1,21 @@
 //! Checks `rules`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tiercel_alert::Priority;
 use tiercel_config::{Document, Located};
+use tiercel_detection::correlation::MEMORY_BYTES;
 use tiercel_detection::rule::{AddedField, Addition, Selector, Switch};
+use tiercel_detection::sigma::{DEFAULT_LEVEL, LEVELS};
 use tiercel_detection::{LoadOptions, Matching};
 use tiercel_oci::Reference;
 
 use super::raw::{RawAddition, RawMatching, RawPull, RawRules, RawSelector, RawSwitch};
 use super::{PullConfig, RulesConfig};
+
+/// The lower limit has room for the largest entries of several correlations.
+const CORRELATION_MEMORY: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
     let minimum_priority = raw.minimum_priority.and_then(|text| {
@@ -20,8 +26,21 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
         }
         priority
     });
+    let minimum_sigma_level = raw.sigma.minimum_level.and_then(|text| {
+        let level = LEVELS.into_iter().find(|(name, _)| *name == text.value);
+        if level.is_none() {
+            document
+                .error(&text, format!("expected one of {}, found `{}`", LEVELS.map(|it| it.0).join(", "), text.value));
+        }
+        level.map(|(_, priority)| priority)
+    });
+    if let Some(size) = raw.correlation_memory.as_ref().filter(|size| !CORRELATION_MEMORY.contains(&size.value.0)) {
+        document.error(size, "expected 64KiB to 1GiB");
+    }
+    let correlation_memory = raw.correlation_memory.and_then(|size| size.value.0.try_into().ok());
     RulesConfig {
         files: raw.files,
+        sigma_files: raw.sigma.files,
         builtin: raw.builtin,
         pull: raw.pull.and_then(|raw| pull(&raw, document)),
         options: LoadOptions {
@@ -30,6 +49,8 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
                 Some(RawMatching::All) => Matching::All,
             },
             minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
+            minimum_sigma_level: minimum_sigma_level.unwrap_or(DEFAULT_LEVEL),
+            correlation_memory: correlation_memory.unwrap_or(MEMORY_BYTES),
             switches: raw.switches.iter().flat_map(|raw| switches(raw, document)).collect(),
             additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()

@@ -182,7 +182,7 @@ impl DetectActor {
     fn heartbeat(&mut self) {
         Stage::Detect.report_progress();
         self.detector.renew_metadata();
-        self.metrics.publish(&self.detector);
+        self.metrics.publish(&mut self.detector);
         if self.must_notify_capture {
             self.notify_capture();
         }
@@ -281,7 +281,10 @@ impl Handler<RuleSubscribers> for DetectActor {
 impl Handler<ReplaceRules> for DetectActor {
     type Result = ();
 
-    fn handle(&mut self, ReplaceRules(loaded): ReplaceRules, _: &mut Self::Context) {
+    fn handle(&mut self, ReplaceRules(loaded): ReplaceRules, ctx: &mut Self::Context) {
+        let alerts = self.detector.finish();
+        self.send(alerts, ctx);
+        self.metrics.publish(&mut self.detector);
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.set_rules(&loaded);
         }
@@ -308,7 +311,7 @@ impl Handler<Finish> for DetectActor {
         self.send(alerts, ctx);
         let notice = self.drop_log.finish(now(), &self.context);
         self.apply(notice, ctx);
-        self.metrics.publish(&self.detector);
+        self.metrics.publish(&mut self.detector);
         if !self.outputs.finish(deadline) {
             error!("local outputs did not write all alerts before the deadline");
         }

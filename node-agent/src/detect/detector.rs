@@ -129,10 +129,20 @@ impl Detector {
         self.evaluate_delayed(delayed)
     }
 
-    /// Replaces the rules and keeps the process table.
+    /// Replaces the rules. Keeps the process table, and the state of the correlations that have not changed.
+    ///
+    /// # Panics
+    /// Unless [`Self::finish`] was called after the last events: waiting hits refer to the previous rules.
     pub fn replace_rules(&mut self, rules: RuleSet) {
+        assert!(self.pending.oldest().is_none(), "all events are evaluated before the rules change");
         prepare(&mut self.enricher, &rules);
-        self.engines = EnginePool::new(rules, self.context.clone(), self.threads);
+        let previous = std::mem::replace(&mut self.engines, EnginePool::new(rules, self.context.clone(), self.threads));
+        self.engines.continue_from(previous);
+    }
+
+    /// Returns the engines, for the metrics of correlations.
+    pub(super) fn engines(&mut self) -> &mut EnginePool {
+        &mut self.engines
     }
 
     /// Returns the system calls that the rules need.
@@ -184,7 +194,7 @@ impl Detector {
             self.engines.evaluate(event);
         }
         let mut alerts = Vec::new();
-        self.engines.finish(&mut alerts);
+        self.engines.finish(self.pending.oldest(), &mut alerts);
         alerts
     }
 }

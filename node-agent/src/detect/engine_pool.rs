@@ -1,16 +1,20 @@
 //! Evaluates events on several threads and returns the alerts in the order of the events.
 //!
-//! An event contains everything that rules read, and an engine has no state about earlier events. So any engine can
+//! An event contains everything that rules read, and rules have no state about earlier events. So any engine can
 //! evaluate any event. Events are distributed in chunks, and the calling thread evaluates chunks as well when the other
-//! threads are busy.
+//! threads are busy. Its engine alone gets the hits of correlations.
 
 use std::num::NonZeroUsize;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded, unbounded};
-use tiercel_alert::Alert;
+use smallvec::SmallVec;
+use tiercel_alert::{Alert, Text};
+use tiercel_detection::correlation::{CorrelationCounters, Hit};
 use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
+
+use super::hit_queue::HitQueue;
 
 /// Events in one chunk: about 50 µs of work, ten times the cost of waking a thread.
 const CHUNK_EVENTS: usize = 128;
@@ -30,6 +34,7 @@ pub struct EnginePool {
     engine: Engine,
     workers: Option<Workers>,
     alerts: Vec<Alert>,
+    hits: HitQueue,
 }
 
 /// The other threads. They exit when this is dropped.
@@ -60,6 +65,8 @@ struct Chunk {
 struct Evaluated {
     position: usize,
     alerts: Vec<Alert>,
+    /// With the index of their event.
+    hits: Vec<(usize, SmallVec<[Hit; 2]>)>,
     /// Returned to be dropped by the thread that created them, so that the reference counts of shared data change on one
     /// core only.
     events: Vec<Event>,
@@ -70,7 +77,23 @@ impl EnginePool {
     pub fn new(rules: RuleSet, context: OutputContext, threads: NonZeroUsize) -> Self {
         let engine = Engine::new(rules, context);
         let workers = NonZeroUsize::new(threads.get() - 1).map(|count| Workers::start(&engine, count));
-        Self { engine, workers, alerts: Vec::new() }
+        Self { engine, workers, alerts: Vec::new(), hits: HitQueue::default() }
+    }
+
+    /// Takes over the partial matches of the correlations that have not changed. The previous pool must have finished.
+    pub fn continue_from(&mut self, mut previous: Self) {
+        self.engine.continue_from(&mut previous.engine);
+        self.hits = previous.hits;
+    }
+
+    /// Returns what has happened to each correlation since the last call.
+    pub fn take_correlation_counters(&mut self) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
+        self.engine.take_correlation_counters()
+    }
+
+    /// Returns the number of events that were correlated before earlier ones.
+    pub fn unordered(&self) -> u64 {
+        self.hits.unordered
     }
 
     pub fn rules(&self) -> &RuleSet {
@@ -81,17 +104,24 @@ impl EnginePool {
     #[inline]
     pub fn evaluate(&mut self, event: Event) {
         match &mut self.workers {
-            None => self.engine.evaluate(&event, &mut self.alerts),
-            Some(workers) => workers.add(event, &mut self.engine),
+            None => match self.engine.evaluate_rules(&event, &mut self.alerts) {
+                [] => {}
+                hits => self.hits.add((event, hits.into())),
+            },
+            Some(workers) => workers.add(event, &mut self.engine, &mut self.hits),
         }
     }
 
-    /// Finishes the evaluation of all events, and appends the alerts since the last call in the order of their events.
-    pub fn finish(&mut self, alerts: &mut Vec<Alert>) {
+    /// Finishes the evaluation of all events, and appends the alerts since the last call in the order of their events, first
+    /// those of rules. Correlations get only the events before `delayed`, the number of the oldest one that comes later.
+    pub fn finish(&mut self, delayed: Option<u64>, alerts: &mut Vec<Alert>) {
         if let Some(workers) = &mut self.workers {
-            workers.finish(&mut self.engine, &mut self.alerts);
+            workers.finish(&mut self.engine, &mut self.hits, &mut self.alerts);
         }
         alerts.append(&mut self.alerts);
+        while let Some((event, hits)) = self.hits.next(delayed) {
+            self.engine.correlate(&event, &hits, alerts);
+        }
     }
 
     /// Evaluates one Kubernetes audit event. There are too few of them to distribute.
@@ -130,35 +160,37 @@ impl Workers {
         }
     }
 
-    fn add(&mut self, event: Event, engine: &mut Engine) {
+    fn add(&mut self, event: Event, engine: &mut Engine, hits: &mut HitQueue) {
         self.next.push(event);
         if self.next.len() < CHUNK_EVENTS {
             return;
         }
         while let Ok(evaluated) = self.evaluated.try_recv() {
             self.pending -= 1;
-            self.collect(evaluated);
+            self.collect(evaluated, hits);
         }
         let chunk = self.take_chunk();
         match self.queue.try_send(chunk) {
             Ok(()) => self.pending += 1,
-            Err(TrySendError::Full(chunk) | TrySendError::Disconnected(chunk)) => self.collect(chunk.evaluate(engine)),
+            Err(TrySendError::Full(chunk) | TrySendError::Disconnected(chunk)) => {
+                self.collect(chunk.evaluate(engine), hits);
+            }
         }
     }
 
-    fn finish(&mut self, engine: &mut Engine, alerts: &mut Vec<Alert>) {
+    fn finish(&mut self, engine: &mut Engine, hits: &mut HitQueue, alerts: &mut Vec<Alert>) {
         if !self.next.is_empty() {
             let chunk = self.take_chunk();
-            self.collect(chunk.evaluate(engine));
+            self.collect(chunk.evaluate(engine), hits);
         }
         while let Ok(chunk) = self.unstarted.try_recv() {
             self.pending -= 1;
-            self.collect(chunk.evaluate(engine));
+            self.collect(chunk.evaluate(engine), hits);
         }
         while self.pending > 0 {
             let evaluated = self.evaluated.recv().expect("a worker exits only with the process");
             self.pending -= 1;
-            self.collect(evaluated);
+            self.collect(evaluated, hits);
         }
         self.position = 0;
         self.results.sort_unstable_by_key(|(position, _)| *position);
@@ -172,11 +204,16 @@ impl Workers {
         chunk
     }
 
-    fn collect(&mut self, mut evaluated: Evaluated) {
+    fn collect(&mut self, mut evaluated: Evaluated, queue: &mut HitQueue) {
         if !evaluated.alerts.is_empty() {
             self.results.push((evaluated.position, evaluated.alerts));
         }
-        evaluated.events.clear();
+        let mut hits = evaluated.hits.into_iter().peekable();
+        for (index, event) in evaluated.events.drain(..).enumerate() {
+            if let Some((_, hits)) = hits.next_if(|(of, _)| *of == index) {
+                queue.add((event, hits));
+            }
+        }
         self.spare.push(evaluated.events);
     }
 }
@@ -184,7 +221,12 @@ impl Workers {
 impl Chunk {
     fn evaluate(self, engine: &mut Engine) -> Evaluated {
         let mut alerts = Vec::new();
-        self.events.iter().for_each(|event| engine.evaluate(event, &mut alerts));
-        Evaluated { position: self.position, alerts, events: self.events }
+        let hits = self.events.iter().enumerate().filter_map(|(index, event)| {
+            Some(engine.evaluate_rules(event, &mut alerts))
+                .filter(|hits| !hits.is_empty())
+                .map(|hits| (index, hits.into()))
+        });
+        let hits = hits.collect();
+        Evaluated { position: self.position, alerts, hits, events: self.events }
     }
 }

@@ -3,15 +3,16 @@
 //! Events received = events evaluated + events out of scope + events that only update state. With an uplink, alerts = alerts
 //! spooled + alerts dropped from the queue + alerts still in the queue.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use metrics::{Counter, Gauge, Label};
 use tiercel_alert::{Alert, Text};
+use tiercel_detection::correlation::CorrelationCounters;
 
 use super::detector::{DetectCounters, Detector};
 use crate::capture::queued_batches;
 use crate::enrich::EnrichMetrics;
-use crate::metrics::{counter, counter_with, gauge};
+use crate::metrics::{counter, counter_with, gauge, gauge_with};
 
 /// Metrics of the stages from enrichment to alerts.
 #[derive(Debug)]
@@ -26,12 +27,45 @@ pub(super) struct DetectMetrics {
     without_metadata: Counter,
     pending: Gauge,
     enrich: EnrichMetrics,
+    unordered: Counter,
+    correlations: BTreeMap<Text, CorrelationMetrics>,
     alerts: Counter,
     alerts_by_rule: HashMap<Text, Counter>,
     /// Alerts that were dropped because the uplink has stopped.
     pub(super) alerts_dropped: Counter,
     /// Batches between capture and detection.
     pub(super) queued: Gauge,
+}
+
+#[derive(Debug)]
+struct CorrelationMetrics {
+    /// In the order of [`CORRELATION_COUNTERS`].
+    counters: [Counter; 5],
+    bytes: Gauge,
+}
+
+const CORRELATION_COUNTERS: [(&str, &str); 5] = [
+    ("tiercel_agent_correlation_hits_total", "Events that matched a step, by correlation."),
+    ("tiercel_agent_correlation_alerts_total", "Alerts, by correlation."),
+    ("tiercel_agent_correlation_expired_total", "Partial matches that were older than `within`."),
+    ("tiercel_agent_correlation_evicted_total", "Partial matches removed because rules.correlation_memory was full."),
+    ("tiercel_agent_correlation_missing_key_total", "Hits ignored because a field of `by` or `distinct` was absent."),
+];
+
+impl CorrelationMetrics {
+    fn new(correlation: &str) -> Self {
+        let labels = || vec![Label::new("correlation", correlation.to_owned())];
+        Self {
+            counters: CORRELATION_COUNTERS.map(|(name, description)| counter_with(name, description, labels())),
+            bytes: gauge_with("tiercel_agent_correlation_bytes", "Memory of the partial matches.", labels()),
+        }
+    }
+
+    fn add(&self, CorrelationCounters { hits, alerts, expired, evicted, missing_key, bytes }: CorrelationCounters) {
+        let counts = self.counters.iter().zip([hits, alerts, expired, evicted, missing_key]);
+        counts.for_each(|(counter, count)| counter.increment(count));
+        self.bytes.set(bytes as f64);
+    }
 }
 
 impl Default for DetectMetrics {
@@ -65,6 +99,11 @@ impl Default for DetectMetrics {
                 "Events that are delayed until the metadata of their container is available.",
             ),
             enrich: EnrichMetrics::default(),
+            unordered: counter(
+                "tiercel_agent_correlation_unordered_total",
+                "Events that were correlated before earlier ones, because too many waited for those.",
+            ),
+            correlations: BTreeMap::new(),
             alerts: counter("tiercel_agent_alerts_total", "Alerts of the rules and internal alerts."),
             alerts_by_rule: HashMap::new(),
             alerts_dropped: counter_with(
@@ -79,7 +118,7 @@ impl Default for DetectMetrics {
 
 impl DetectMetrics {
     /// Publishes the counters of the detector, which are cumulative.
-    pub(super) fn publish(&self, detector: &Detector) {
+    pub(super) fn publish(&mut self, detector: &mut Detector) {
         let DetectCounters { received, evaluated, out_of_scope, state_only, audit_events } = detector.counters();
         self.received.iter().for_each(|counter| counter.absolute(received));
         self.evaluated.absolute(evaluated);
@@ -91,6 +130,10 @@ impl DetectMetrics {
         self.without_metadata.absolute(pending.without_metadata);
         self.pending.set(pending.pending as f64);
         self.enrich.publish(detector.enricher());
+        self.unordered.absolute(detector.engines().unordered());
+        for (name, counters) in detector.engines().take_correlation_counters() {
+            self.correlations.entry(name.clone()).or_insert_with(|| CorrelationMetrics::new(name)).add(counters);
+        }
     }
 
     /// Counts alerts, in total and by rule.
@@ -107,6 +150,7 @@ impl DetectMetrics {
     /// Registers the counters of the rules again: after a reload, a rule may have another priority or other tags.
     pub(super) fn rules_changed(&mut self) {
         self.alerts_by_rule.clear();
+        std::mem::take(&mut self.correlations).values().for_each(|metrics| metrics.bytes.set(0.0));
     }
 }
 

@@ -4,6 +4,7 @@ pub mod actor;
 mod detector;
 mod engine_pool;
 mod event_drops;
+mod hit_queue;
 mod metrics;
 mod pending_events;
 mod statistics;

@@ -93,6 +93,11 @@ impl PendingEvents {
         });
     }
 
+    /// Returns the number of the oldest delayed event.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.events.front().map(|event| event.number)
+    }
+
     /// Returns all delayed events, because the agent stops.
     pub(super) fn drain(&mut self) -> Vec<Event> {
         self.counts.without_metadata += self.events.len() as u64;

@@ -23,7 +23,7 @@ pub use writer::Writer;
 const MAGIC: [u8; 8] = *b"TIERCEL\n";
 
 /// Version of the format.
-const VERSION: u16 = 6;
+const VERSION: u16 = 7;
 
 /// The oldest version that can be read. Its events lack their last members.
 const VERSION_MIN: u16 = 4;

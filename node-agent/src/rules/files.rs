@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tiercel_alert::Priority;
 use tiercel_detection::event::KindSet;
 use tiercel_detection::rule::{Diagnostic, Selector};
-use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
+use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet, sigma};
 
 use super::builtin;
 use crate::capture::syscall::recorded_kinds;
@@ -38,7 +38,7 @@ pub struct LoadedRules {
     pub digests: Vec<FileDigest>,
     /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
     pub sha256: String,
-    /// A message for each switch that selects no rule.
+    /// A message for each switch that selects no rule, and for Sigma files without a usable one.
     pub unused_switches: Vec<String>,
 }
 
@@ -96,6 +96,14 @@ pub enum Pulled {
     Files(Vec<RuleFile>),
 }
 
+/// Which files a directory stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Its own, as in Falco.
+    Top,
+    Any,
+}
+
 /// A rule file cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to read rules {}", .path.display())]
@@ -121,6 +129,7 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load_for(config: &RulesConfig, pulled: &Pulled, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
+    files.extend(read_each(&config.sigma_files, Depth::Any, open).into_iter().collect::<Result<Vec<_>, _>>()?);
     files.extend(read(&configured(config))?);
     Ok(compile(&files, config, recorded))
 }
@@ -169,13 +178,17 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
     let mut lines: Vec<_> = digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
     lines.extend((options.minimum_priority != Priority::Debug).then(|| options.minimum_priority.name().to_owned()));
     lines.extend((options.matching == Matching::All).then(|| "all".to_owned()));
+    lines.extend((report.sigma.below_level > 0).then(|| format!("Sigma {}", options.minimum_sigma_level.name())));
     lines.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
     let selects = |selector: &Selector| rules.rules().iter().any(|rule| selector.selects(&rule.name, &rule.tags));
     let unused = options.switches.iter().map(|switch| &switch.selector).filter(|selector| !selects(selector));
-    let unused_switches = Vec::from_iter(unused.map(|selector| match selector {
+    let mut unused_switches = Vec::from_iter(unused.map(|selector| match selector {
         Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
         Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
     }));
+    if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
+        unused_switches.push(format!("rules.sigma.files has no effect. {}", report.sigma));
+    }
     LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()), unused_switches }
 }
 
@@ -188,29 +201,55 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    read_each(paths, |path| fs::File::open(path)).into_iter().collect()
+    read_each(paths, Depth::Top, open).into_iter().collect()
+}
+
+/// Reads the files of a command: as [`read`], but first the Sigma files in all subdirectories.
+///
+/// # Errors
+/// If a file or directory cannot be read.
+pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
+    let top = read(paths)?;
+    let directories: Vec<_> = paths.iter().filter(|path| path.is_dir()).cloned().collect();
+    let mut files = read_each(&directories, Depth::Any, open).into_iter().collect::<Result<Vec<_>, _>>()?;
+    files.retain(|file| sigma::is_file(&file.text) && top.iter().all(|known| known.name != file.name));
+    files.extend(top);
+    Ok(files)
+}
+
+fn open(path: &Path) -> io::Result<fs::File> {
+    fs::File::open(path)
 }
 
 /// Reads files as [`read`] does, but continues after an error.
 pub(super) fn read_each(
     paths: &[PathBuf],
+    depth: Depth,
     open: fn(&Path) -> io::Result<fs::File>,
 ) -> Vec<Result<RuleFile, ReadError>> {
     let read_file = |file: &PathBuf| {
         let text = open(file).and_then(read_text).map_err(|source| ReadError { path: file.clone(), source })?;
         Ok(RuleFile { name: file.display().to_string(), text })
     };
-    let read_path = |path: &PathBuf| match expand(path) {
+    let read_path = |path: &PathBuf| match expand(path, depth) {
         Ok(files) => files.iter().map(read_file).collect(),
         Err(error) => vec![Err(error)],
     };
     paths.iter().flat_map(read_path).collect()
 }
 
-/// Returns the paths, and the rule files in those that are directories.
-pub(super) fn with_contents(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let contents = paths.iter().filter(|path| path.is_dir()).flat_map(|path| expand(path).unwrap_or_default());
-    paths.iter().cloned().chain(contents).collect()
+/// Returns the configured paths, and the rule files in those that are directories.
+pub(super) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
+    let paths = config
+        .files
+        .iter()
+        .map(|path| (path, Depth::Top))
+        .chain(config.sigma_files.iter().map(|path| (path, Depth::Any)));
+    let contents = paths
+        .clone()
+        .filter(|(path, _)| path.is_dir())
+        .flat_map(|(path, depth)| expand(path, depth).unwrap_or_default());
+    paths.map(|(path, _)| path.clone()).chain(contents).collect()
 }
 
 /// Formats a diagnostic as one line with its position.
@@ -223,14 +262,21 @@ pub(super) fn one_line(diagnostic: &Diagnostic) -> String {
     format!("{}{}: {}{hint}", location.unwrap_or_default(), diagnostic.code.name(), diagnostic.message)
 }
 
-fn expand(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
+fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     let failed = |source| ReadError { path: path.to_owned(), source };
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
-        let file = entry.map_err(failed)?.path();
+        let entry = entry.map_err(failed)?;
+        let file = entry.path();
+        // Not links, which can form a circle, and not `.git` or the hidden copies in a mounted ConfigMap.
+        let is_directory =
+            entry.file_type().map_err(failed)?.is_dir() && !entry.file_name().as_encoded_bytes().starts_with(b".");
+        if is_directory && depth == Depth::Any {
+            files.extend(expand(&file, depth)?);
+        }
         let yaml = file.extension().is_some_and(|extension| extension == "yaml" || extension == "yml");
         if yaml && file.is_file() {
             files.push(file);

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::rule::{Code, FileReport};
+use tiercel_detection::rule::{Code, FileReport, SigmaReport};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::{Bundle, BundleFile};
-use tracing::warn;
+use tracing::{info, warn};
 
-use super::files::{self, LoadedRules, Pulled, ReadError, one_line};
+use super::files::{self, Depth, LoadedRules, Pulled, ReadError, one_line};
 use super::inventory::{Inventory, RuleChanges};
 use super::saved_rules::SavedRules;
 use super::state::{FileErrors, RulesStatus};
@@ -200,8 +200,9 @@ impl RuleLoader {
     /// Returns all files in the order of loading. The configured ones wait for the first pull, because they may need its macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
         let configured = if self.pulled == Pulled::Pending { Vec::new() } else { files::configured(&self.config) };
-        let configured = files::read_each(&configured, files::open_without_blocking);
-        self.base_files().into_iter().map(Ok).chain(configured).collect()
+        let configured = files::read_each(&configured, Depth::Top, files::open_without_blocking);
+        let sigma = files::read_each(&self.config.sigma_files, Depth::Any, files::open_without_blocking);
+        self.base_files().into_iter().map(Ok).chain(sigma).chain(configured).collect()
     }
 
     /// Returns the files that are loaded before the configured ones. They are not saved.
@@ -223,7 +224,7 @@ impl RuleLoader {
             if report.errors.is_empty() { file } else { saved_version(&file.name).unwrap_or(file) }
         });
         let restored = self.compile(files.collect());
-        let previous = self.config.files.iter().flat_map(|path| saved.files_at(path));
+        let previous = self.config.sigma_files.iter().chain(&self.config.files).flat_map(|path| saved.files_at(path));
         let previous: Vec<_> = self.base_files().into_iter().chain(previous).collect();
         let errors = load_errors(&restored.loaded.report);
         if !previous.iter().any(|file| errors.contains_key(&file.name)) {
@@ -249,6 +250,9 @@ impl RuleLoader {
         self.is_outdated = false;
         for diagnostic in loaded.report.warnings() {
             warn!(warning = one_line(diagnostic), "rule has a warning");
+        }
+        if loaded.report.sigma != SigmaReport::default() {
+            info!("{}", loaded.report.sigma);
         }
         // Rules that stand in for pulled ones have other names.
         let has_its_rules = !matches!(self.pulled, Pulled::Pending | Pulled::Missing);

@@ -203,7 +203,7 @@ impl Reloader {
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {
-        let paths = with_contents(&self.loader.config().files);
+        let paths = with_contents(self.loader.config());
         self.writers.as_ref()?.send(TakeRuleWriter(paths)).timeout(WRITER_TIMEOUT).await.ok()?
     }
 

@@ -44,7 +44,7 @@ impl SavedRules {
 
     /// Returns the saved version of a file, or those of the files in a directory.
     pub(super) fn files_at(&self, path: &Path) -> Vec<RuleFile> {
-        let is_at = |file: &Path| file == path || file.parent() == Some(path);
+        let is_at = |file: &Path| file.starts_with(path);
         let files = self.files.iter().filter(|(name, _)| is_at(Path::new(name)));
         files.cloned().map(|(name, text)| RuleFile { name, text }).collect()
     }

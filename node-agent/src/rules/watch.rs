@@ -17,7 +17,7 @@ const UNSETTLED_CHECKS_MAX: u32 = 4;
 /// Watches files, and the rule files in directories. They need not exist.
 #[derive(Debug)]
 pub struct RuleWatch {
-    paths: Vec<PathBuf>,
+    config: RulesConfig,
     versions: Vec<Version>,
     /// Checks that have found a change since the last report.
     unsettled_checks: u32,
@@ -39,11 +39,7 @@ impl RuleWatch {
 
     /// Starts with the current state of the files.
     pub fn of(config: &RulesConfig) -> Self {
-        Self::new([&config.files[..], &config.settings_files].concat())
-    }
-
-    fn new(paths: Vec<PathBuf>) -> Self {
-        Self { versions: versions(&paths), paths, unsettled_checks: 0, checked_at: Instant::now() }
+        Self { versions: versions(config), config: config.clone(), unsettled_checks: 0, checked_at: Instant::now() }
     }
 
     /// Returns whether files have changed. A change is reported when it is over, because editors write in several steps.
@@ -52,7 +48,7 @@ impl RuleWatch {
             return false;
         }
         self.checked_at = now;
-        let previous = std::mem::replace(&mut self.versions, versions(&self.paths));
+        let previous = std::mem::replace(&mut self.versions, versions(&self.config));
         if previous != self.versions && self.unsettled_checks < UNSETTLED_CHECKS_MAX {
             self.unsettled_checks += 1;
             return false;
@@ -61,13 +57,13 @@ impl RuleWatch {
     }
 }
 
-fn versions(paths: &[PathBuf]) -> Vec<Version> {
+fn versions(config: &RulesConfig) -> Vec<Version> {
     let version = |path: PathBuf| {
         let file = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
         let changed_at = [file.ctime(), file.ctime_nsec()];
         Some(Version { path, device_and_inode: [file.dev(), file.ino()], bytes: file.len(), changed_at })
     };
-    with_contents(paths).into_iter().filter_map(version).collect()
+    with_contents(config).into_iter().chain(config.settings_files.iter().cloned()).filter_map(version).collect()
 }
 
 #[cfg(test)]
@@ -83,7 +79,8 @@ mod tests {
             |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&folder).status().unwrap().success());
         run("mkdir v1 v2; echo 1 >v1/a.yaml; echo 2 >v2/a.yaml");
         run(setup);
-        let mut watch = RuleWatch::new(vec![folder.path().join("rules")]);
+        let mut watch =
+            RuleWatch::of(&RulesConfig { files: vec![folder.path().join("rules")], ..RulesConfig::default() });
         let mut reports = Vec::new();
         for command in commands {
             run(command);

@@ -100,7 +100,8 @@ impl FileWatch {
 
 /// Returns the executable, the configuration files, and the files and directories with rules.
 fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_link("/proc/self/exe").into_iter().chain(config_files.to_owned()).chain(config.rules.files.clone())
+    let rules = [&config.rules.files[..], &config.rules.sigma_files].concat();
+    fs::read_link("/proc/self/exe").into_iter().chain(config_files.to_owned()).chain(rules)
 }
 
 /// Returns the existing files and directories that `self_protection.enforce` protects. The files of a rule directory are

@@ -29,7 +29,9 @@ fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
 #[test]
 fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
     let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else { return };
-    let names = FieldId::all().map(|id| id.field().name).filter(|name| FieldRef::parse(name).is_ok());
+    // It is only usable in `by`.
+    let ids = FieldId::all().filter(|id| *id != FieldId::ProcAkey);
+    let names = ids.map(|id| id.field().name).filter(|name| FieldRef::parse(name).is_ok());
     for name in names.filter(|name| ["proc.", "thread.", "fd.types"].iter().any(|prefix| name.starts_with(prefix))) {
         let [complete, limited] = alerts(&capture, name);
         assert_eq!(complete.len(), 4, "{name}");

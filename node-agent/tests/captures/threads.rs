@@ -27,9 +27,35 @@ const FREQUENT: &str = "
   priority: NOTICE
 ";
 
-fn rules(official: Option<&Path>) -> RuleSet {
+const CORRELATIONS: &str = "
+- correlation: Opened after a start
+  desc: a test
+  within: 1s
+  steps:
+    - {condition: evt.type = execve, by: [proc.key]}
+    - {condition: 'evt.type in (open, openat)', by: [proc.akey]}
+  output: '%step1.evt.num %evt.num'
+  priority: INFO
+- correlation: Several files
+  desc: a test
+  within: 10ms
+  by: [proc.key]
+  steps: [{condition: 'evt.type in (open, openat)', count: 2, distinct: [fd.name]}]
+  output: '%evt.num'
+  priority: INFO
+- correlation: Any order
+  desc: a test
+  within: 1s
+  ordered: false
+  by: [proc.key]
+  steps: [{condition: evt.type = close}, {condition: 'evt.type in (open, openat)'}]
+  output: '%step1.evt.num %step2.evt.num'
+  priority: INFO
+";
+
+fn rules(official: Option<&Path>, text: &str) -> RuleSet {
     let mut files = official.map(falco_rules).unwrap_or_default();
-    files.push(RuleFile { name: "frequent.yaml".to_owned(), text: FREQUENT.to_owned() });
+    files.push(RuleFile { name: "frequent.yaml".to_owned(), text: text.to_owned() });
     let (rules, report) = RuleSet::load(&files, &LoadOptions { matching: Matching::All, ..LoadOptions::default() });
     assert!(report.is_ok(), "{report}");
     rules
@@ -44,7 +70,7 @@ fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize
     for length in lengths.iter().chain(std::iter::repeat(lengths.last().unwrap())) {
         let (round, later) = rest.split_at((*length).min(rest.len()));
         round.iter().for_each(|event| engines.evaluate(event.clone()));
-        engines.finish(&mut alerts);
+        engines.finish(None, &mut alerts);
         if later.is_empty() {
             return alerts;
         }
@@ -56,16 +82,28 @@ fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize
 #[test]
 fn alerts_do_not_depend_on_threads_or_batches() {
     let Some(folder) = folder() else { return };
-    let rules = rules(part(&folder, "../rules").map(|_| folder.as_path()));
+    check(&folder, &rules(part(&folder, "../rules").map(|_| folder.as_path()), FREQUENT));
+}
+
+/// They follow the alerts of the rules for the same batch, so they are compared alone.
+#[test]
+fn alerts_of_correlations_do_not_depend_on_threads_or_batches() {
+    let Some(folder) = folder() else { return };
+    check(&folder, &rules(None, CORRELATIONS));
+}
+
+fn check(folder: &Path, rules: &RuleSet) {
     let mut events: Vec<Event> = Vec::new();
-    captures(&folder).values().for_each(|capture| each_event(capture, |event| events.push(event.clone())));
-    let expected = evaluate(&events, &rules, &[events.len()], 1);
+    captures(folder).values().for_each(|capture| each_event(capture, |event| events.push(event.clone())));
+    // One stream, with an event every millisecond.
+    (1..).zip(&mut events).for_each(|(number, event)| (event.number, event.time.0) = (number, number * 1_000_000));
+    let expected = evaluate(&events, rules, &[events.len()], 1);
     assert!(expected.len() > 100, "{} alerts", expected.len());
     let lengths = prop::collection::vec(1usize..5_000, 1..6);
     let mut runner =
         TestRunner::new(ProptestConfig { cases: 12, failure_persistence: None, ..ProptestConfig::default() });
     let outcome = runner.run(&(lengths, prop::sample::select(vec![1, 2, 4])), |(lengths, threads)| {
-        let found = evaluate(&events, &rules, &lengths, threads);
+        let found = evaluate(&events, rules, &lengths, threads);
         prop_assert!(found == expected, "{} alerts differ from the expected {}", found.len(), expected.len());
         Ok(())
     });

@@ -109,8 +109,11 @@ const INIT_PID: u32 = 1;
 
 /// Returns what the alerts of one process tree have in common; `None` if the alert contains no processes.
 pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
-    let processes = Some(&alert.processes[..]).filter(|processes| !processes.is_empty())?;
-    let top = specific(processes).last()?;
+    if let Some(tree) = &alert.processes.first()?.tree {
+        return Some(format!("{}/{tree}", alert.sender.name));
+    }
+    // Agents of earlier releases do not know the tree.
+    let top = specific(&alert.processes).last()?;
     Some(format!("{}/{}/{}", alert.sender.name, top.pid, top.started_at.0))
 }
 

@@ -175,6 +175,7 @@ mod tests {
         let processes = words.map(|word| {
             let (pid, start) = word.split_once('.').unwrap_or((word, word));
             ProcessSummary {
+                tree: None,
                 pid: pid.parse().unwrap(),
                 started_at: Timestamp(start.parse::<u64>().unwrap() * 2_000_000_000),
                 exe_path: "/bin/x".into(),

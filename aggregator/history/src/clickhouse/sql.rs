@@ -294,6 +294,7 @@ impl Sql {
             Operator::IgnoreCaseGlob => any(&|x, constant| format!("lower({x}) LIKE {constant}")),
             Operator::Regex
             | Operator::RegexAcrossLines
+            | Operator::RegexContains
             | Operator::PathMatch
             | Operator::BytesContain
             | Operator::BytesStartWith => return None,

@@ -286,6 +286,7 @@ fn compare(store: &Store, database: &ClickHouse) {
     assert_eq!(database.query(&newest).unwrap(), store.query(&newest).unwrap());
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"").unwrap().condition().unwrap();
     let processes = vec![ProcessSummary {
+        tree: None,
         pid: 7,
         started_at: Timestamp(5_000_000_000),
         exe_path: "".into(),

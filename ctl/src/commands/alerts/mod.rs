@@ -171,6 +171,9 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
     Ok(())
 }
 
+/// The field with time and event of each step of a correlation.
+const STEPS: &str = "correlation.steps";
+
 /// Shows one alert and its process tree.
 async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<()> {
     let path = format!("/api/v1/alerts/{}", id.trim());
@@ -179,8 +182,19 @@ async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<
         return Ok(output.data(&alert)?);
     }
     let tree: ProcessTree = client.get(&format!("{path}/process-tree"), &[]).await?;
-    let lines = [details(&alert), process_tree(&tree)].concat();
+    let lines = [details(&alert), steps(&alert), process_tree(&tree)].concat();
     Ok(lines.iter().try_for_each(|line| output.line(line))?)
+}
+
+/// Formats the steps of a correlation as a table.
+fn steps(alert: &Alert) -> Vec<String> {
+    let Some(steps) = alert.output_fields.get(STEPS).and_then(Value::as_array) else { return Vec::new() };
+    let mut table = Table::new(&["STEP", "TIME", "EVENT"]);
+    for (number, step) in (1_usize..).zip(steps.iter().map(text)) {
+        let (time, event) = step.split_once(' ').unwrap_or((&step, ""));
+        table.row(&[&number.to_string(), time, event]);
+    }
+    [vec![String::new()], table.lines()].concat()
 }
 
 /// Formats the tree as a table. `>` marks the process of the alert.
@@ -256,7 +270,7 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["outcome", &outcome(&alert.outcome)]);
     table.row(&["tags", &alert.tags.join(", ")]);
     table.row(&[""]);
-    let fields: BTreeMap<&String, &Value> = alert.output_fields.iter().collect();
+    let fields: BTreeMap<&String, &Value> = alert.output_fields.iter().filter(|(name, _)| *name != STEPS).collect();
     fields.into_iter().for_each(|(name, value)| table.row(&[name, &text(value)]));
     [vec![alert.output.clone()], table.lines()].concat()
 }

@@ -71,13 +71,21 @@ fn is_official(source: &str) -> bool {
     !source.contains('/') && source.contains([':', '@'])
 }
 
-/// Follows symbolic links, of which a mounted ConfigMap consists.
+fn is_sigma(text: &str) -> bool {
+    let has_title = |documents: Vec<Node>| documents.iter().any(|document| document.get("title").is_some());
+    yaml::parse(text).map_or_else(|_| text.contains("logsource"), has_title)
+}
+
+/// Follows symbolic links to files, of which a mounted ConfigMap consists. Takes only Sigma files from subdirectories.
 fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     let mut files = Files::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if is_rule_file(&name) && !entry.path().is_dir() {
+        if entry.file_type()?.is_dir() && !name.starts_with('.') {
+            let sigma = read_directory(&entry.path())?.into_iter().filter(|(_, text)| is_sigma(text));
+            files.extend(sigma.map(|(file, text)| (format!("{name}/{file}"), text)));
+        } else if is_rule_file(&name) && !entry.path().is_dir() {
             files.insert(name, import::read(&entry.path())?);
         }
     }

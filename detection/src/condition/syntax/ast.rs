@@ -193,6 +193,8 @@ pub enum Operator {
     Regex,
     /// `regex` in searches and routes, where `.` also matches a line break: attackers choose their command lines.
     RegexAcrossLines,
+    /// `rcontains`: a part of the text matches a regular expression in the syntax of Perl. Falco does not have it.
+    RegexContains,
     In,
     Intersects,
     PathMatch,
@@ -216,6 +218,7 @@ impl Operator {
             Self::Glob => "glob",
             Self::IgnoreCaseGlob => "iglob",
             Self::Regex | Self::RegexAcrossLines => "regex",
+            Self::RegexContains => "rcontains",
             Self::In => "in",
             Self::Intersects => "intersects",
             Self::PathMatch => "pmatch",

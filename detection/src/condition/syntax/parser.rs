@@ -20,7 +20,7 @@ const SYMBOLS: [(&str, Operator); 7] = [
 ];
 
 /// Operators that must be followed by a space.
-const WORDS: [(&str, Operator); 9] = [
+const WORDS: [(&str, Operator); 10] = [
     ("glob", Operator::Glob),
     ("iglob", Operator::IgnoreCaseGlob),
     ("contains", Operator::Contains),
@@ -30,6 +30,7 @@ const WORDS: [(&str, Operator); 9] = [
     ("bstartswith", Operator::BytesStartWith),
     ("endswith", Operator::EndsWith),
     ("regex", Operator::Regex),
+    ("rcontains", Operator::RegexContains),
 ];
 
 /// Operators with a list on the right side. A space after them is optional.

@@ -142,6 +142,9 @@ impl<'a> EventView<'a> {
                 .family()
                 .skip(1)
                 .any(|ancestor| process::of_ancestor(ancestor, field.id).is_some_and(|it| test(&it))),
+            (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => std::iter::once(self.event.process.key)
+                .chain(process::forebears(*self))
+                .any(|it| test(&process::key(it))),
             (FieldId::EvtArg, argument) => generic::test_argument(*self, argument, test),
             (FieldId::ProcEnv, Argument::None) if !self.lacks_process(Class::Process) => {
                 process::test_environment(&self.event.process, test)

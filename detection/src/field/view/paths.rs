@@ -2,12 +2,15 @@
 
 use super::super::{FieldId, Value};
 use super::{EventView, descriptor, generic};
-use crate::event::{EventKind, ParameterValue, kinds};
+use crate::event::{Event, EventKind, ParameterValue, kinds};
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the class has no other fields")]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id.is_changed_path() {
         return changed(view, id);
+    }
+    if id == FieldId::FsKey {
+        return key(view);
     }
     if !succeeded(view) {
         return None;
@@ -26,6 +29,18 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         _ => return None,
     };
     path(view, parameter, raw)
+}
+
+fn key(view: EventView<'_>) -> Option<Value<'_>> {
+    let Event { kind, process, fd, result, .. } = view.event;
+    let (device, inode, generation) = match *kind {
+        kinds::EXECVE if *result == Some(0) => (process.exe_device, process.exe_inode, process.exe_generation),
+        kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT | kinds::CREAT => {
+            fd.as_ref().map(|fd| (fd.device, fd.inode, fd.generation))?
+        }
+        _ => return None,
+    };
+    (device != 0 && inode != 0).then(|| Value::owned(format!("{device}:{inode}:{generation}")))
 }
 
 /// Returns the path that a call has written, removed or linked to, whichever call it is.

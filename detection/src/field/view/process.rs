@@ -5,7 +5,7 @@ use tiercel_alert::Timestamp;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::{EventView, capability, on_demand};
-use crate::event::{Process, User};
+use crate::event::{Process, ProcessKey, User};
 
 /// Maximum size of the stored arguments.
 const ARGUMENT_BYTES: usize = 4096;
@@ -39,6 +39,14 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcCmdnargs => Value::Unsigned(process.arguments.len() as u64),
         FieldId::ProcCmdlenargs => Value::Unsigned(process.arguments.iter().map(|it| it.len() as u64).sum()),
         FieldId::ProcExeline => Value::owned(exe_line(process)),
+        FieldId::ProcCommandline => all_arguments(process),
+        FieldId::ProcPcommandline => all_arguments(parent()?),
+        FieldId::ProcDirectory => {
+            Value::text(process.cwd.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(&process.cwd))
+        }
+        FieldId::ProcKey | FieldId::ProcAkey => key(process.key),
+        FieldId::ProcPkey => key(forebears(view).next()?),
+        FieldId::ProcTree => key(view.event.tree()),
         FieldId::ProcEnv => environment(process, &field.argument)?,
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
@@ -247,7 +255,21 @@ fn ancestor_environment<'a>(view: EventView<'a>, argument: &Argument) -> Option<
 
 /// As in Falco, with a trailing space if there are no arguments.
 fn exe_line(process: &Process) -> String {
-    format!("{} {}", process.exe, process.arguments_text)
+    [&*process.exe, &*process.arguments_text].join(" ")
+}
+
+fn all_arguments(process: &Process) -> Value<'_> {
+    if process.arguments.is_empty() { Value::text(&process.exe) } else { Value::owned(exe_line(process)) }
+}
+
+pub(super) fn key(key: ProcessKey) -> Value<'static> {
+    Value::owned(key.to_string())
+}
+
+/// Returns the process that has forked that of the event, and so on. Falco's captures have only the current ancestors.
+pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
+    let current = view.event.lineage.iter().filter(move |_| view.details().is_some());
+    view.event.process.forebears.iter().copied().chain(current.map(|process| process.key))
 }
 
 fn known(id: i64) -> Option<i64> {

@@ -1,6 +1,8 @@
 //! Decodes values of rule file items, with Falco's error messages.
 
-use tiercel_config::closest;
+use std::time::Duration;
+
+use tiercel_config::{TimeSpan, closest};
 
 use super::list::Items;
 use crate::rule::report::Code;
@@ -20,6 +22,10 @@ pub(crate) struct ItemError {
 impl ItemError {
     pub(crate) fn new(code: Code, node: &Node, message: impl Into<String>) -> Self {
         Self { code, offset: node.offset, message: message.into(), hint: None, exception: None }
+    }
+
+    pub(crate) fn invalid(node: &Node, message: impl Into<String>, hint: &str) -> Self {
+        Self { hint: Some(hint.to_owned()), ..Self::new(Code::Validate, node, message) }
     }
 
     fn structure(node: &Node, message: impl Into<String>) -> Self {
@@ -83,6 +89,10 @@ pub(crate) fn truth_of(node: &Node) -> Result<bool, ItemError> {
 /// Parses a non-negative number.
 pub(crate) fn number_of(node: &Node) -> Result<u64, ItemError> {
     scalar_of(node)?.parse().map_err(|_| ItemError::structure(node, "Can't decode YAML scalar value"))
+}
+
+pub(crate) fn duration_of(node: &Node) -> Result<Duration, ItemError> {
+    TimeSpan::try_from(text_of(node)?.to_owned()).map(|span| span.0).map_err(|error| ItemError::structure(node, error))
 }
 
 /// Returns warnings about unknown keys.

@@ -1,16 +1,20 @@
 //! Decodes the rules of a file: definitions, redefinitions, appends and overrides.
 
+use std::time::Duration;
+
 use tiercel_alert::Priority;
 
+use super::correlation::{self, CorrelationItem, reject_unknown_keys};
 use super::decode::{
-    ItemError, number_of, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of, unknown_keys,
+    ItemError, duration_of, number_of, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of,
+    unknown_keys,
 };
 use super::exception::{self, Exception};
 use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
 use super::merge::{MergedItems, Subject, nothing_to_append_to};
 use super::source::{Scalar, SourceText};
 use crate::event::EventSource;
-use crate::example::FieldMap;
+use crate::example::{Example, RepeatedEvent};
 use crate::rule::Examples;
 use crate::rule::report::Code;
 use crate::rule::yaml::Node;
@@ -48,16 +52,42 @@ const RULE_REPLACEABLE: [&str; 11] = [
     "skip-if-unknown-filter",
 ];
 
+/// Keys of rules that correlations do not have.
+const ONLY_OF_RULES: [&str; 5] = ["rule", "condition", "append", "capture", "capture_duration"];
+
+/// Limit for `repeat` in an example.
+const REPEAT_MAX: u64 = 10_000;
+
+/// The time between the events of an example, unless `after` sets it.
+const AFTER: Duration = Duration::from_millis(1);
+
 impl MergedItems {
-    /// Adds a rule, or changes an existing one.
-    pub(crate) fn add_rule(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
+    /// Adds a rule or a correlation, whichever `key` says, or changes an existing one.
+    pub(crate) fn add_rule(&mut self, subject: &Subject<'_>, key: &'static str) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.order();
-        let append = self.mode(subject, &RULE_KEYS)?;
-        let name = text_of(required(item, "rule")?)?.to_owned();
+        let (mut keys, mut replaceable) = (RULE_KEYS.to_vec(), RULE_REPLACEABLE.to_vec());
+        if key == "correlation" {
+            keys.retain(|key| !ONLY_OF_RULES.contains(key));
+            keys.extend([key].into_iter().chain(correlation::KEYS));
+            replaceable.extend(correlation::KEYS);
+            reject_unknown_keys(item, &keys)?;
+        }
+        let append = self.mode(subject, &keys)?;
+        let name = text_of(required(item, key)?)?.to_owned();
         let known = self.names.rules.get(&name).copied();
+        if let Some(index) = known.filter(|_| append || item.get("override").is_some()) {
+            let (misfits, hint) = match self.rules[index].correlation {
+                Some(_) => (&["condition"][..], "it is a correlation: add 'exceptions', or replace its 'steps'"),
+                None if key == "correlation" => (&correlation::KEYS[..], "it is a rule"),
+                None => (&[][..], ""),
+            };
+            if let Some((key, node)) = misfits.iter().find_map(|key| Some((key, item.get(key)?))) {
+                return Err(ItemError::invalid(node, format!("'{name}' has no '{key}'"), hint));
+            }
+        }
         if let Some(overrides) = optional(item, "override") {
-            let overrides = Overrides::decode(overrides, item, "rule", &RULE_APPENDABLE, &RULE_REPLACEABLE)?;
+            let overrides = Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
             let Some(index) = known else {
                 let message = match overrides.appends() {
                     true => nothing_to_append_to("Rule", "<key>", "rule"),
@@ -79,7 +109,7 @@ impl MergedItems {
             return self.toggle_rule(subject, known, truth_of(enabled)?);
         }
         let rule =
-            self.define_rule(subject, order).map_err(|error| with_override_hint(error, item, known.is_some()))?;
+            self.define_rule(subject, key, order).map_err(|error| with_override_hint(error, item, known.is_some()))?;
         match known {
             None => {
                 self.names.rules.insert(name, self.rules.len());
@@ -105,17 +135,18 @@ impl MergedItems {
         Ok(())
     }
 
-    fn define_rule(&mut self, subject: &Subject<'_>, order: Order) -> Result<RuleItem, ItemError> {
+    fn define_rule(&mut self, subject: &Subject<'_>, key: &str, order: Order) -> Result<RuleItem, ItemError> {
         let item = subject.node;
         let source = source(item)?.unwrap_or(SYSCALL).to_owned();
         // The fields of exceptions depend on the source, so they cannot be checked if it is unknown.
         let exceptions = if is_known_source(&source) { self.exceptions(subject)? } else { Vec::new() };
         let truth = |key, default| optional(item, key).map(truth_of).transpose().map(|it| it.unwrap_or(default));
+        let correlation = (key == "correlation").then(|| CorrelationItem::define(subject, &source)).transpose()?;
         Ok(RuleItem {
-            name: Scalar::new(subject.file, item.get("rule").unwrap_or(item)),
+            name: Scalar::new(subject.file, item.get(key).unwrap_or(item)),
             order,
             description: text_of(required(item, "desc")?)?.to_owned(),
-            condition: self.text(subject, "condition")?,
+            condition: if correlation.is_some() { SourceText::default() } else { self.text(subject, "condition")? },
             output: self.text(subject, "output")?,
             priority: priority(required(item, "priority")?)?,
             source,
@@ -126,7 +157,9 @@ impl MergedItems {
             exceptions,
             capture: truth("capture", false)?,
             capture_duration_ms: optional(item, "capture_duration").map(number_of).transpose()?.unwrap_or_default(),
-            examples: self.examples(subject),
+            examples: self.examples(subject, correlation.is_some()),
+            correlation,
+            sigma: None,
         })
     }
 
@@ -214,6 +247,9 @@ impl MergedItems {
             None => {}
         }
         replace_plain_keys(&mut rule, item, overrides)?;
+        if let Some(correlation) = rule.correlation.as_mut().filter(|_| item.get("correlation").is_some()) {
+            correlation.replace(subject, &rule.source)?;
+        }
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -267,7 +303,7 @@ impl MergedItems {
     }
 
     /// Decodes the examples of a rule. Errors in them are reported, but do not disable the rule.
-    fn examples(&mut self, subject: &Subject<'_>) -> Examples {
+    fn examples(&mut self, subject: &Subject<'_>, is_correlation: bool) -> Examples {
         let mut examples = Examples::default();
         let Some(node) = optional(subject.node, "examples") else { return examples };
         for warning in unknown_keys(node, &["fires", "quiet"]) {
@@ -275,7 +311,10 @@ impl MergedItems {
         }
         for (key, list) in [("fires", &mut examples.fires), ("quiet", &mut examples.quiet)] {
             let Some(items) = optional(node, key) else { continue };
-            match items.sequence().map(|items| items.iter().map(example).collect::<Result<Vec<_>, _>>()) {
+            match items
+                .sequence()
+                .map(|items| items.iter().map(|item| example(item, is_correlation)).collect::<Result<Vec<_>, _>>())
+            {
                 Some(Ok(maps)) => *list = maps,
                 Some(Err(error)) => self.report_error(subject, error),
                 None => {
@@ -290,12 +329,13 @@ impl MergedItems {
 /// Adds a hint if an incomplete rule is probably meant to change an existing one.
 fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
-    let required = ["desc", "condition", "output", "priority"];
+    let required = ["desc", if has(&"correlation") { "steps" } else { "condition" }, "output", "priority"];
     if required.iter().all(has) || !is_known && required.iter().any(has) {
         return error;
     }
     let entry = |key| format!("{key}: {}", if RULE_APPENDABLE.contains(&key) { "append" } else { "replace" });
-    let entries = RULE_REPLACEABLE.into_iter().filter(has).map(entry).collect::<Vec<_>>().join(", ");
+    let entries =
+        RULE_REPLACEABLE.into_iter().chain(correlation::KEYS).filter(has).map(entry).collect::<Vec<_>>().join(", ");
     let order = if is_known { "" } else { ", and load the file that defines it first" };
     let hint = format!("to change an existing rule, add 'override: {{{entries}}}'{order}");
     ItemError { hint: error.hint.or((!entries.is_empty()).then_some(hint)), ..error }
@@ -335,12 +375,26 @@ fn exception_nodes(item: &Node) -> Result<&[Node], ItemError> {
     optional(item, "exceptions").map(sequence_of).transpose().map(Option::unwrap_or_default)
 }
 
-fn example(node: &Node) -> Result<FieldMap, ItemError> {
+fn example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
+    let hint = "write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
+    let not_a_list = || ItemError::invalid(node, "an example of a correlation must be a list of events", hint);
+    let events = if is_correlation { node.sequence().ok_or_else(not_a_list)? } else { std::slice::from_ref(node) };
+    events.iter().map(|event| example_event(event, is_correlation)).collect::<Result<_, _>>().map(Example)
+}
+
+fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, ItemError> {
     let error = |message: String| ItemError::new(Code::YamlValidate, node, message);
-    let serde_json::Value::Object(fields) = node.to_json() else {
+    let serde_json::Value::Object(mut fields) = node.to_json() else {
         return Err(error("an example must be a map of fields and values".to_owned()));
     };
-    FieldMap::from_json(&fields).map_err(|cause| error(cause.to_string()))
+    let mut take = |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
+    let (repeat, after) = (take("repeat").map(number_of).transpose()?, take("after").map_or(Ok(AFTER), duration_of)?);
+    if repeat.is_some_and(|repeat| !(1..=REPEAT_MAX).contains(&repeat)) {
+        return Err(error(format!("'repeat' must be 1 to {REPEAT_MAX}")));
+    }
+    let event = RepeatedEvent { json: serde_json::Value::Object(fields).to_string(), repeat, after };
+    let invalid = [event.events().next(), event.events().next_back()].into_iter().flatten().find_map(Result::err);
+    invalid.map_or(Ok(event), |cause| Err(error(cause.to_string())))
 }
 
 fn source(item: &Node) -> Result<Option<&str>, ItemError> {

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use tiercel_alert::Priority;
 
+use super::correlation::CorrelationItem;
 use super::decode::{ItemError, scalar_of};
 use super::exception::Exception;
 use super::list::Items;
+use super::sigma::SigmaItem;
 use super::source::{Scalar, SourceText};
 use crate::rule::Examples;
 use crate::rule::report::Code;
@@ -44,6 +46,7 @@ pub(crate) struct RuleItem {
     pub(crate) name: Scalar,
     pub(crate) order: Order,
     pub(crate) description: String,
+    /// Empty for a correlation.
     pub(crate) condition: SourceText,
     pub(crate) output: SourceText,
     pub(crate) priority: Priority,
@@ -56,6 +59,28 @@ pub(crate) struct RuleItem {
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
     pub(crate) examples: Examples,
+    pub(crate) correlation: Option<CorrelationItem>,
+    pub(crate) sigma: Option<SigmaItem>,
+}
+
+impl RuleItem {
+    /// Returns its condition or those of its steps, each with whether the exceptions apply to it.
+    pub(crate) fn conditions(&self) -> Vec<(&SourceText, bool)> {
+        let Some(CorrelationItem { steps, is_ordered, .. }) = &self.correlation else {
+            return vec![(&self.condition, true)];
+        };
+        (1..).zip(steps).map(|(number, step)| (&step.condition, number == steps.len() || !is_ordered)).collect()
+    }
+
+    pub(crate) fn with_exceptions(&self, condition: &SourceText) -> SourceText {
+        let mut condition = condition.clone();
+        let exceptions: Vec<_> = self.exceptions.iter().filter(|exception| exception.has_values()).collect();
+        if !exceptions.is_empty() {
+            condition.parenthesise();
+            exceptions.iter().for_each(|exception| exception.fold_into(&mut condition));
+        }
+        condition
+    }
 }
 
 /// The operation of `override` for a key.

@@ -30,6 +30,7 @@ impl Items {
 /// Returns `None` if the name does not occur.
 pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
+    ranges.retain(|range| !text.is_generated_at(range.start));
     if ranges.is_empty() {
         return None;
     }

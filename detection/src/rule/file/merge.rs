@@ -7,10 +7,12 @@ use rustc_hash::FxHashMap;
 use super::decode::{ItemError, items_of, optional, required, text_of, truth_of, unknown_keys};
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::requirement;
+use super::sigma::SigmaItems;
 use super::source::{File, Scalar, SourceText};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
 use crate::rule::yaml::{self, Node, NodeValue};
+use crate::sigma;
 
 const LIST_KEYS: [&str; 4] = ["list", "items", "append", "override"];
 const MACRO_KEYS: [&str; 4] = ["macro", "condition", "append", "override"];
@@ -30,6 +32,7 @@ pub(crate) struct MergedItems {
     pub(crate) macros: Vec<MacroItem>,
     pub(crate) rules: Vec<RuleItem>,
     pub(crate) names: Names,
+    pub(crate) sigma: SigmaItems,
     /// The last `required_engine_version`.
     pub(crate) engine_version: Option<String>,
     /// The entries of every `required_plugin_versions`.
@@ -57,6 +60,12 @@ pub(crate) struct Subject<'a> {
     name: String,
 }
 
+impl<'a> Subject<'a> {
+    pub(super) fn sigma(file: &'a Arc<File>, node: &'a Node) -> Self {
+        Self { file, node, kind: "rule", name: node.get("title").and_then(Node::scalar).unwrap_or_default().to_owned() }
+    }
+}
+
 impl MergedItems {
     pub(crate) fn new(lacks_plugins: bool) -> Self {
         Self { lacks_plugins, ..Self::default() }
@@ -76,6 +85,7 @@ impl MergedItems {
         for document in &documents {
             match document.sequence() {
                 Some(items) => items.iter().for_each(|item| self.add_item(&file, item)),
+                None if sigma::is_document(document) => self.add_sigma(&file, document),
                 None => {
                     let message = "Rules content is not yaml array of objects".to_owned();
                     self.report(
@@ -161,9 +171,9 @@ impl MergedItems {
             let subject = subject("macro", name("macro"));
             let result = self.add_macro(&subject);
             (subject, result)
-        } else if item.get("rule").is_some() {
-            let subject = subject("rule", name("rule"));
-            let result = self.add_rule(&subject);
+        } else if let Some(key) = ["rule", "correlation"].into_iter().find(|key| item.get(key).is_some()) {
+            let subject = subject("rule", name(key));
+            let result = self.add_rule(&subject, key);
             (subject, result)
         } else {
             let error = ItemError::new(Code::UnknownItem, item, "Unknown top level item");
@@ -286,7 +296,7 @@ fn wrapper_hint(document: &Node) -> Option<String> {
         }
         "apiVersion" => Some("this is a Kubernetes object; a rule file is the text below a name in its 'data'"),
         "rules_file" | "rules_files" => Some("this is a configuration of Falco; load the files that it names"),
-        "rule" | "macro" | "list" => Some("each item of a rule file begins with '- '"),
+        "rule" | "macro" | "list" | "correlation" => Some("each item of a rule file begins with '- '"),
         _ => None,
     });
     hint.map(str::to_owned)

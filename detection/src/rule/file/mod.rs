@@ -1,5 +1,6 @@
 //! Reads the items of rule files, and merges those that extend others.
 
+pub(super) mod correlation;
 pub(super) mod decode;
 pub(super) mod define;
 pub(super) mod exception;
@@ -7,4 +8,5 @@ pub(super) mod item;
 pub(super) mod list;
 pub(super) mod merge;
 pub(super) mod requirement;
+pub(super) mod sigma;
 pub(super) mod source;

@@ -52,6 +52,11 @@ impl Scalar {
         Self { file: file.clone(), offset: node.offset, length: node.length, value }
     }
 
+    /// Returns another text at the same position.
+    pub(crate) fn with_value(self, value: &str) -> Self {
+        Self { value: value.into(), ..self }
+    }
+
     /// Returns the text.
     pub(crate) fn value(&self) -> &str {
         &self.value
@@ -83,6 +88,8 @@ struct Piece {
     value_offset: usize,
     /// The text replaces the original (items of a list), so all of it has the same position.
     fixed: bool,
+    /// The text is translated from another language, so its words are not names of lists.
+    is_generated: bool,
 }
 
 impl SourceText {
@@ -91,7 +98,17 @@ impl SourceText {
         let value = scalar.value.clone();
         let text = value.trim().to_owned();
         let value_offset = value.len() - value.trim_start().len();
-        Self { text, pieces: vec![Piece { start: 0, scalar, value_offset, fixed: false }] }
+        Self { text, pieces: vec![Piece { start: 0, scalar, value_offset, fixed: false, is_generated: false }] }
+    }
+
+    /// Creates a translated text with the position of `scalar`.
+    pub(crate) fn generated(text: &str, scalar: &Scalar) -> Self {
+        let piece = Piece { start: 0, scalar: scalar.clone(), value_offset: 0, fixed: true, is_generated: true };
+        Self { text: text.to_owned(), pieces: vec![piece] }
+    }
+
+    pub(crate) fn is_generated_at(&self, offset: usize) -> bool {
+        self.piece(offset).is_generated
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -106,9 +123,20 @@ impl SourceText {
         self.pieces.extend(other.pieces.iter().map(|piece| Piece { start: piece.start + shift, ..piece.clone() }));
     }
 
+    pub(crate) fn append_alternative(&mut self, other: &Self) {
+        self.text.push_str(" or");
+        self.append(other);
+    }
+
     /// Appends a text with the position of `scalar`.
     pub(crate) fn push(&mut self, text: &str, scalar: &Scalar) {
-        self.pieces.push(Piece { start: self.text.len(), scalar: scalar.clone(), value_offset: 0, fixed: true });
+        self.pieces.push(Piece {
+            start: self.text.len(),
+            scalar: scalar.clone(),
+            value_offset: 0,
+            fixed: true,
+            is_generated: false,
+        });
         self.text.push_str(text);
     }
 

@@ -123,6 +123,7 @@ fn descriptor(state: &CaptureState, call: Call<'_>, kind: EventKind, old_name: &
             raw_name: found.raw_name.clone(),
             device: found.device,
             inode: found.inode,
+            generation: 0,
             upper_layer: found.open_flags & 0x8000 != 0,
             lower_layer: found.open_flags & 0x1_0000 != 0,
             name_changed: *found.name != *old_name,

@@ -102,6 +102,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         truncated: is_cut(record.arguments) || is_cut(record.environment),
         descriptors: tail.descriptors(&record.descriptors),
         inherited: tail.inherited(record.inherited),
+        exe_generation: record.exe_generation,
     })))
 }
 
@@ -143,6 +144,7 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         file: tail.file(&record.file),
         origin: (record.origin.length != 0).then(|| tail.path(record.origin)),
         uncertain: record.uncertain != 0,
+        generation: record.generation,
     }))
 }
 

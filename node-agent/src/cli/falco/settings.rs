@@ -163,6 +163,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
     let switches = keys.list("rules").into_iter().map(switch).collect::<anyhow::Result<_>>()?;
     let sources = if plugins.audit.is_some() { EventSource::ALL.to_vec() } else { vec![EventSource::Syscall] };
     Ok(LoadOptions {
+        minimum_sigma_level: tiercel_detection::sigma::DEFAULT_LEVEL,
         minimum_priority,
         matching,
         append_output: suggested,

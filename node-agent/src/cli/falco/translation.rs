@@ -67,6 +67,7 @@ impl FalcoConfig {
             bail!("You must specify at least one rules file/directory via -r or a rules_file entry in falco.yaml");
         }
         Ok(RulesConfig {
+            sigma_files: Vec::new(),
             files,
             skip_missing: false,
             builtin: false,

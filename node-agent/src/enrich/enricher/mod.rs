@@ -319,7 +319,7 @@ impl Enricher {
         self.event_times = Some((first, time));
         let host_state = self.options.host_state.as_ref().filter(|_| self.reads_host_state);
         let host = host_state.map(|state| state.clone() as Arc<dyn HostState>);
-        EventContext { first, previous, host, is_incomplete: false }
+        EventContext { first, previous, host, boot_offset_ns: self.boot_offset_ns, is_incomplete: false }
     }
 
     fn is_in_scope(&self, id: ProcessInstance) -> bool {

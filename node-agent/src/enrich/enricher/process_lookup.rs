@@ -98,7 +98,8 @@ impl Enricher {
     }
 
     pub(super) fn add_scanned(&mut self, found: &ScannedProcess, now_ns: u64) {
-        let (process, parent) = self.describe_scanned(found, now_ns);
+        let (mut process, parent) = self.describe_scanned(found, now_ns);
+        self.processes.get(parent).inspect(|parent| process.descend_from(parent));
         let id = ProcessInstance { pid: found.pid, start_ticks: found.start_ticks };
         let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);

@@ -174,8 +174,8 @@ impl Enricher {
         if !same && self.processes.is_running(id) {
             self.resync.corrections.programs += 1;
             self.processes.update(id, |known| {
-                let exited_ancestors = known.exited_ancestors.clone();
-                *known = Process { key: known.key, exited_ancestors, ..process };
+                let Process { key, exited_ancestors, forebears, inherited_tree, .. } = std::mem::take(known);
+                *known = Process { key, exited_ancestors, forebears, inherited_tree, ..process };
             });
         }
     }

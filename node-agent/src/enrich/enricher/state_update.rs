@@ -67,7 +67,10 @@ impl Enricher {
         let names = self.names_of(task, &scope);
         if !self.processes.is_running(id) {
             let key = ProcessKey { pid: id.pid, started_boot_ns: kernel_event.started_boot_ns };
-            let process = process_attributes::created(key, self.boot_offset_ns);
+            let mut process =
+                Process { container: container.clone(), ..process_attributes::created(key, self.boot_offset_ns) };
+            names.clone().apply(&mut process);
+            self.processes.get(parent).inspect(|parent| process.descend_from(parent));
             let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
@@ -104,8 +107,9 @@ impl Enricher {
             self.processes.set_parent(child, parent);
             return;
         }
-        let Some(original) = self.processes.get(creator).cloned() else { return };
         let task = &fork.child;
+        self.update_login(creator, task.login_uid);
+        let Some(original) = self.processes.get(creator).cloned() else { return };
         let container = if task.cgroup == original.cgroup {
             original.container.clone()
         } else {
@@ -126,12 +130,24 @@ impl Enricher {
         process.container = container;
         process_attributes::set_name(&mut process, &task.name);
         process.exited_ancestors = Arc::default();
+        process.descend_from(&original);
+        // With CLONE_PARENT, as runc enters a container, the parent is another process than the creator.
+        if parent != creator && self.processes.get(parent).is_some_and(|parent| parent.place() != process.place()) {
+            process.inherited_tree = None;
+        }
         process.exec_count = 0;
         let privileges = self.processes.privileges(creator);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
         self.processes.insert(process, child, parent, in_scope, now_ns);
         self.processes.set_privileges(child, privileges.of_child(task));
+    }
+
+    /// A process sets its login user by writing to a file, so the change shows only in its next child.
+    fn update_login(&mut self, id: ProcessInstance, login_uid: u32) {
+        let Some(process) = self.processes.get(id).filter(|process| process.login_user.id != login_uid) else { return };
+        let login_user = self.accounts.user(&self.scope_of(process), login_uid);
+        self.processes.update(id, |process| process.login_user = login_user);
     }
 
     /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is resolved without the file

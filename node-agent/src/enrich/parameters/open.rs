@@ -68,6 +68,7 @@ fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext
     if let Some(file) = &open.file {
         fd.device = file.device;
         fd.inode = file.inode;
+        fd.generation = open.generation;
         fd.upper_layer = file.upper_layer;
         fd.lower_layer = file.lower_layer;
         files::add_aliases(fd, file, context);

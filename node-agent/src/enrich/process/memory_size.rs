@@ -28,4 +28,5 @@ pub(super) fn memory_size(process: &Process) -> usize {
         + listed(&process.arguments)
         + listed(&process.environment)
         + exited
+        + size_of_val(&*process.forebears)
 }

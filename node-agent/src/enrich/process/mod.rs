@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{ProcessSummary, Text};
-use tiercel_detection::event::{Container, Process};
+use tiercel_detection::event::{Container, NANOSECONDS_PER_TICK, Process};
 
 use self::memory_size::memory_size;
 use self::privileges::Privileges;
@@ -35,9 +35,6 @@ const LINEAGE_DEPTH_MAX: usize = 128;
 
 /// Limit of old processes that are checked for one without children when the table is full.
 const EVICTION_TRIES_MAX: usize = 64;
-
-/// Records contain the start time in nanoseconds, `/proc` in ticks of 10 ms; keys use ticks.
-const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 
 /// Identifies a process: its ID can be reused, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -236,7 +233,11 @@ impl ProcessTable {
     pub(super) fn update(&mut self, id: ProcessInstance, change: impl FnOnce(&mut Process)) {
         let Some(entry) = self.running.get_mut(&id.pid).filter(|entry| entry.id().matches(id)) else { return };
         let process = Arc::make_mut(&mut entry.process);
+        let place = process.place();
         change(process);
+        if process.place() != place {
+            process.inherited_tree = None;
+        }
         self.interner.intern(process);
         let before = std::mem::replace(&mut entry.bytes, memory_size(&entry.process));
         self.bytes = self.bytes - before + entry.bytes;

@@ -117,6 +117,8 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     }
     process.cwd = with_trailing_slash(&exec.cwd).into();
     process.exe_inode = exec.exe_inode;
+    process.exe_device = exec.exe_device;
+    process.exe_generation = exec.exe_generation;
     process.exe_changed_at = Timestamp(exec.exe_changed_ns);
     process.exe_modified_at = Timestamp(exec.exe_modified_ns);
     process.exe_writable = exec.exe_writable;

@@ -1,0 +1,340 @@
+//! Rule files and events in, alerts out. In a script, `a5` is an event with the letter `a` at second 5.
+
+use expect_test::{Expect, expect};
+use serde_json::{Value, json};
+use tiercel_alert::{Alert, FieldValue};
+
+use crate::engine::tests::context;
+use crate::test_data::directory;
+use crate::{Engine, FieldMap, LoadOptions, RuleFile, RuleSet};
+
+const SECOND: u64 = 1_000_000_000;
+
+fn files(text: &str) -> [RuleFile; 1] {
+    [RuleFile { name: "rules.yaml".into(), text: text.into() }]
+}
+
+fn engine_with(text: &str, options: LoadOptions) -> Engine {
+    let (rules, report) = RuleSet::load(&files(text), &LoadOptions { append_output: false, ..options });
+    assert!(report.is_ok(), "{report}");
+    Engine::new(rules, context())
+}
+
+fn engine(text: &str) -> Engine {
+    engine_with(text, LoadOptions::default())
+}
+
+/// A correlation with these further keys. The macros `a`, `b` and `c` match the events with their letter.
+fn correlation(keys: &str) -> String {
+    let macros = ["a", "b", "c", "d"]
+        .map(|it| format!("- {{macro: {it}, condition: evt.type = execve and proc.args contains {it}}}\n"));
+    let output = if keys.contains("output:") { "" } else { "output: found, " };
+    let within = if keys.contains("within:") { "" } else { "within: 10s, " };
+    format!("{}- {{correlation: c, desc: d, priority: WARNING, {output}{within}{keys}}}\n", macros.concat())
+}
+
+fn evaluate(engine: &mut Engine, event: &Value) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    engine.evaluate_fields(&FieldMap::parse(&event.to_string()).unwrap(), &mut alerts);
+    alerts
+}
+
+fn event(word: &str) -> Value {
+    let (letters, second) = word.split_at(word.find(|it: char| it.is_ascii_digit()).unwrap());
+    let time = second.parse::<u64>().unwrap() * SECOND;
+    json!({"evt.type": "execve", "proc.args": letters, "proc.cmdline": word, "evt.rawtime": time, "proc.pid": 1})
+}
+
+fn number(alert: &Alert, name: &str) -> u64 {
+    alert.field(name).unwrap().to_string().parse().unwrap()
+}
+
+/// Returns the events of the steps of each alert, and the second at which it has started.
+fn run(engine: &mut Engine, script: &str) -> String {
+    let alerts = script.split(' ').flat_map(|word| evaluate(engine, &event(word)));
+    let describe = |alert: Alert| {
+        let steps = alert.field("correlation.steps").unwrap().texts();
+        let steps: Vec<_> = steps.iter().map(|step| step.rsplit(' ').next().unwrap()).collect();
+        format!("({} from {})", steps.join(" "), (alert.time.0 - number(&alert, "correlation.duration")) / SECOND)
+    };
+    alerts.map(describe).collect::<Vec<_>>().join(" ")
+}
+
+const A_B: &str = "by: [proc.pid], steps: [{condition: a}, {condition: b}]";
+
+#[track_caller]
+fn check(keys: &str, script: &str, expected: &str) {
+    assert_eq!(run(&mut engine(&correlation(keys)), script), expected, "{keys}: {script}");
+}
+
+#[test]
+fn sequence_needs_its_order_and_its_time() {
+    check(A_B, "a0 b10", "(a0 b10 from 0)");
+    ["a0 b11", "b0 a1", "ab0"].into_iter().for_each(|script| check(A_B, script, ""));
+    check(A_B, "a0 a5 b12", "(a5 b12 from 5)");
+    check(A_B, "a0 b1 b2", "(a0 b1 from 0)");
+    check(A_B, "ab0 ab1 ab2", "(ab0 ab1 from 0) (ab1 ab2 from 1)");
+    let three = "by: [], steps: [{condition: a}, {condition: b}, {condition: c}]";
+    check(three, "a0 b6 c12", "");
+    check(three, "a0 b1 a2 c3", "(a0 b1 c3 from 0)");
+}
+
+#[test]
+fn window_of_a_threshold_slides_and_is_quiet_after_its_alert() {
+    let alone = "by: [], steps: [{condition: a, count: 3}]";
+    check(alone, "a0 a6 a11 a12", "(a12 from 6)");
+    check(alone, "a0 a1 a2 a12 a13 a14 a15", "(a2 from 0) (a15 from 13)");
+    let first = "by: [], steps: [{condition: a, count: 3}, {condition: b}]";
+    check(first, "a0 a1 a2 b11", "");
+    check(first, "a0 a1 a2 a3 b11", "(a3 b11 from 1)");
+    let distinct = "by: [], steps: [{condition: a, count: 3, distinct: [proc.args]}]";
+    check(distinct, "a0 ab1 a2 ab3", "");
+    check(distinct, "a0 ab5 a8 ac12", "(ac12 from 5)");
+}
+
+#[test]
+fn steps_without_an_order_use_each_event_once() {
+    let keys = &format!("ordered: false, {A_B}");
+    check(keys, "b0 a1 b2", "(a1 b0 from 0)");
+    check(keys, "ab0", "");
+    check(keys, "ab0 ab1", "(ab0 ab1 from 0)");
+    check(keys, "b0 a11 b12", "(a11 b12 from 11)");
+}
+
+#[test]
+fn earlier_time_counts_as_the_latest() {
+    check(A_B, "a0 c20 b5", "");
+    assert_eq!(evaluate(&mut engine(&correlation(A_B)), &event("b0")), []);
+}
+
+#[test]
+fn ancestors_are_tried_from_the_nearest() {
+    let steps =
+        "steps: [{condition: a, by: [proc.key]}, {condition: b, by: [proc.akey]}, {condition: c, by: [proc.pkey]}]";
+    let mut engine = engine(&correlation(&format!("output: '%step1.proc.key', {steps}")));
+    let mut send = |letter: &str, field: &str, value: Value| {
+        let alerts = evaluate(&mut engine, &json!({"evt.type": "execve", "proc.args": letter, field: value}));
+        alerts.iter().map(|alert| alert.field("step1.proc.key").unwrap().to_string()).collect::<String>()
+    };
+    send("a", "proc.key", json!("grandparent"));
+    send("a", "proc.key", json!("parent"));
+    send("b", "proc.akey", json!(["self", "parent", "grandparent"]));
+    assert_eq!(["self", "grandparent", "parent"].map(|key| send("c", "proc.pkey", json!(key))), ["", "", "parent"]);
+}
+
+#[test]
+fn hits_without_their_key_are_counted() {
+    let mut engine = engine(&correlation("by: [fd.name], steps: [{condition: a}, {condition: b}]"));
+    assert_eq!(run(&mut engine, "a0 b1"), "");
+    let (_, counters) = engine.take_correlation_counters().next().unwrap();
+    assert_eq!((counters.hits, counters.missing_key, counters.bytes), (2, 2, 0));
+}
+
+#[test]
+fn alert_has_the_fields_of_its_steps() {
+    let output = "output: 'first=%step1.proc.cmdline, gone=%step1.fd.name n=%correlation.count last=%proc.cmdline'";
+    let mut engine = engine(&correlation(&format!("{output}, {A_B}")));
+    let long = json!({"evt.type": "execve", "proc.args": "a", "proc.cmdline": "é".repeat(300), "proc.pid": 1});
+    evaluate(&mut engine, &long);
+    let alert = evaluate(&mut engine, &event("b2")).remove(0);
+    assert_eq!(alert.field("step1.proc.cmdline"), Some(&FieldValue::Text("é".repeat(256).into())));
+    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Warning first=, gone=<NA> n=2 last=b2","output_fields":{"correlation.count":2,"correlation.duration":2000000000,"correlation.steps":["1970-01-01T00:00:00.000Z execve by ","1970-01-01T00:00:02.000Z execve by b2"],"evt.time":2000000000,"proc.cmdline":"b2","step1.fd.name":null,"step1.proc.cmdline":""},"priority":"Warning","rule":"c","source":"syscall","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&alert.to_falco_json().replace("éé", ""));
+}
+
+#[test]
+fn steps_neither_hide_rules_nor_are_hidden() {
+    let rule = |name| format!("- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO}}\n");
+    for text in [rule("r") + &correlation(A_B) + &rule("s"), correlation(A_B) + &rule("r") + &rule("s")] {
+        let mut engine = engine(&text);
+        let alerts = ["a0", "b1"].map(|word| evaluate(&mut engine, &event(word))).concat();
+        assert_eq!(alerts.iter().map(|alert| &*alert.rule).collect::<Vec<_>>(), ["r", "r", "c"]);
+    }
+}
+
+#[test]
+fn exceptions_apply_to_the_last_step_or_without_an_order_to_all() {
+    let exceptions = "exceptions: [{name: e, fields: proc.args, values: [ac, bc]}]";
+    check(&format!("{exceptions}, {A_B}"), "ac0 bc1 b2", "(ac0 b2 from 0)");
+    check(&format!("{exceptions}, ordered: false, {A_B}"), "ac0 b1 a2", "(a2 b1 from 1)");
+}
+
+#[test]
+fn reload_keeps_the_state_unless_the_meaning_has_changed() {
+    let after = |change: &str| {
+        let mut before = engine(&correlation(A_B));
+        run(&mut before, "a0");
+        let first = "- {rule: r, desc: d, condition: evt.type = open, output: o, priority: INFO}\n";
+        let mut after = engine(&format!("{first}{}{change}", correlation(A_B)));
+        after.continue_from(&mut before);
+        !run(&mut after, "b1").is_empty()
+    };
+    assert!(after(""));
+    assert!(after("- {rule: c, priority: ERROR, output: '%proc.pid', override: {priority: replace, output: append}}"));
+    assert!(!after("- {correlation: c, within: 9s, override: {within: replace}}"));
+    assert!(!after("- {correlation: c, output: '%step1.proc.pid', override: {output: append}}"));
+    assert!(!after("- {macro: a, condition: and proc.pid = 1, override: {condition: append}}"));
+}
+
+#[test]
+fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
+    let options = LoadOptions { correlation_memory: 64 << 10, ..LoadOptions::default() };
+    let mut engine = engine_with(&correlation(&format!("within: 1h, {A_B}")), options);
+    let mut send = |letter: &str, container: &str, pid: u64, second: u64| {
+        let event = json!({"evt.type": "execve", "proc.args": letter, "container.id": container, "proc.pid": pid,
+            "evt.rawtime": second * SECOND});
+        evaluate(&mut engine, &event)
+    };
+    send("a", "quiet", 1, 0);
+    let reports: Vec<_> = (2..9_000).flat_map(|pid| send("a", "noisy", pid, pid / 100)).collect();
+    assert_eq!(reports.len(), 2);
+    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' forgets the oldest events of container noisy, and may miss a match. Find the cause of the flood, or raise rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
+    assert_eq!([1, 2, 8_999].map(|pid| send("b", "any", pid, 90).len()), [1, 0, 1]);
+    let (_, counters) = engine.take_correlation_counters().next().unwrap();
+    assert!(counters.bytes <= 64 << 10 && counters.evicted > 8_500 && counters.expired == 0, "{counters:?}");
+}
+
+#[test]
+fn expired_entries_make_room_without_an_alert() {
+    let options = LoadOptions { correlation_memory: 64 << 10, ..LoadOptions::default() };
+    let mut engine = engine_with(&correlation(&format!("within: 50ms, {A_B}")), options);
+    for pid in 0..5_000_u64 {
+        let event = json!({"evt.type": "execve", "proc.args": "a", "proc.pid": pid, "evt.rawtime": pid * 1_000_000});
+        assert_eq!(evaluate(&mut engine, &event), []);
+    }
+    evaluate(&mut engine, &event("c99"));
+    let (_, counters) = engine.take_correlation_counters().next().unwrap();
+    assert_eq!((counters.expired, counters.evicted, counters.bytes), (5_000, 0, 0));
+}
+
+#[test]
+fn examples_are_lists_of_events() {
+    let examples = "examples:
+        {fires: [[{repeat: 3, evt.type: execve, proc.args: a$n}], [{repeat: 2, evt.type: execve, proc.args: a$n}]],
+         quiet: [[{repeat: 3, evt.type: execve, proc.args: a}], [{repeat: 3, after: 6s, evt.type: execve, proc.args: a$n}],
+                 [{repeat: 3, after: 5s, evt.type: execve, proc.args: a$n}]]}";
+    let keys = format!("by: [], steps: [{{condition: a, count: 3, distinct: [proc.args]}}], {examples}");
+    let (run, failures) = engine(&correlation(&keys)).check_examples();
+    let failures: Vec<_> = failures.iter().map(|failure| (failure.list, failure.number)).collect();
+    assert_eq!((run, failures), (5, vec![("fires", 2), ("quiet", 3)]));
+}
+
+#[track_caller]
+fn check_errors(texts: &[String], expected: &Expect) {
+    let describe = |text: &String| {
+        let (report, lints) = RuleSet::check(&files(text), &LoadOptions::default());
+        let error = report.errors().chain(&lints).next().unwrap_or_else(|| panic!("{text}"));
+        let at: String = text[error.locations.last().unwrap().position.offset..].chars().take(16).collect();
+        format!("{} | {} | {}\n", at.trim_end().replace('\n', " "), error.message, error.hint.as_deref().unwrap_or("-"))
+    };
+    expected.assert_eq(&texts.iter().map(describe).collect::<String>());
+}
+
+#[test]
+fn mistakes_have_a_position_and_a_hint() {
+    let keys = [
+        "by: [], steps: []",
+        "by: [], steps: [{condition: a}]",
+        "steps: [{condition: a, by: []}, {condition: b}]",
+        "by: [proc.pid], steps: [{condition: a}, {condition: b, by: []}]",
+        "by: [], steps: [{condition: a}, {condition: b, count: 2}]",
+        "by: [], ordered: false, steps: [{condition: a, count: 2}, {condition: b}]",
+        "by: [], steps: [{condition: a, count: 1001}]",
+        "by: [], steps: [{condition: a, cuont: 2}]",
+        "by: [], steps: [{condition: a, distinct: [proc.pid]}, {condition: b}]",
+        "by: [proc.akey], steps: [{condition: a}, {condition: b}]",
+        "by: [proc.aname], steps: [{condition: a, count: 2}]",
+        "by: [fd.ip], steps: [{condition: a, count: 2}]",
+        "by: [proc.tre], steps: [{condition: a, count: 2}]",
+        "by: [ka.user.name], steps: [{condition: a, count: 2}]",
+        "by: proc.pid, steps: [{condition: a, count: 2}]",
+        "by: [], steps: [{condition: a}, {condition: b and proc.nme = x}]",
+        "by: [], steps: [{condition: a}, {condition: b and proc.akey = x}]",
+        "by: [], steps: [{condition: a}, {condition: b and evt.type = open}]",
+        "by: [], steps: [{condition: a}, {condition: evt.type = openat and proc.name = sh}]",
+        &format!("within: 25h, {A_B}"),
+        &format!("within: soon, {A_B}"),
+        &format!("condition: a, {A_B}"),
+        &format!("output: '%step3.proc.name', {A_B}"),
+        &format!("examples: {{fires: [{{evt.type: execve}}]}}, {A_B}"),
+    ];
+    let changes = [
+        "- {rule: c, condition: and a, override: {condition: append}}",
+        "- {correlation: c, steps: [{condition: a}], override: {steps: append}}",
+        "- {correlation: c, steps: [{condition: a}], override: {steps: replace}}",
+        "- {correlation: c, within: 1s}",
+        "- {rule: r, desc: d, condition: a, output: '%correlation.count', priority: INFO}",
+    ];
+    let texts = keys.map(correlation).into_iter().chain(changes.map(|change| correlation(A_B) + change));
+    check_errors(
+        &texts.collect::<Vec<_>>(),
+        &expect![[r#"
+        {correlation: c, | a correlation has 1 to 8 steps, not 0 | each step is an item with a 'condition'
+        {condition: a}]} | step 1 needs 'count', because it is the only one | for a single event, write a rule
+        {condition: b}]} | step 2 has no 'by' | name the fields that related events share, such as [proc.tree]; [] is the whole node
+        {condition: b, b | step 2 has another number of fields in 'by' than step 1 | keys are compared field by field
+        {condition: b, c | step 2 cannot have 'count' | only the first step of an ordered correlation counts events
+        {condition: a, c | step 1 cannot have 'count' | only the first step of an ordered correlation counts events
+        1001}]} | 'count' must be 2 to 1000 | leave it out for one event
+        cuont: 2}]} | Unknown key 'cuont'. | did you mean 'count'?
+        {condition: a, d | step 1 has 'distinct' without 'count' | 'count' is the number of different values
+        {condition: a}, | step 1 cannot use proc.akey here | it is allowed once in 'by', after the first step of an ordered correlation
+        proc.aname], ste | proc.aname does not have exactly one value | use a field like fd.sip or proc.aname[2]
+        fd.ip], steps: [ | fd.ip does not have exactly one value | use a field like fd.sip or proc.aname[2]
+        proc.tre], steps | filter_check called with nonexistent field proc.tre | did you mean 'proc.tree'?
+        ka.user.name], s | events of syscall have no field ka.user.name | all steps have one source
+        proc.pid, steps: | expected a list of at most 4 fields | write [proc.tree, fd.sip]
+        proc.nme = x}]} | filter_check called with nonexistent field proc.nme | did you mean 'proc.name'?
+        a}, {condition: | proc.akey is only usable in 'by' | use proc.key or proc.pkey
+        evt.type = open} | the rule never matches: 'evt.type = execve' and 'evt.type = open' exclude each other | -
+        c, desc: d, prio | every open for reading is passed to the agent, which slows down all programs | the kernel cannot test names of processes; add a test of fd.name or fd.directory
+        25h, by: [proc.p | the time must be 10ms to 24h | it is the time from the first event to the last
+        soon, by: [proc. | expected a duration such as 250ms, 5m or 30d, found `soon` | -
+        condition: a, by | Unknown key 'condition'. | expected one of desc, output, priority, source, enabled, tags, warn_evttypes, skip-if-unknown-filter, exceptions, override, examples, correlation, within, steps, by, ordered
+        %step3.proc.name | invalid formatting token step3.proc.name | only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step
+        {evt.type: execv | an example of a correlation must be a list of events | write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]
+        and a, override: | 'c' has no 'condition' | it is a correlation: add 'exceptions', or replace its 'steps'
+        append}} | Key 'steps' cannot be appended to, use 'replace' instead | -
+        {condition: a}], | step 1 needs 'count', because it is the only one | for a single event, write a rule
+        {correlation: c, | Item has no mapping for key 'steps' | to change an existing rule, add 'override: {within: replace}'
+        %correlation.cou | invalid formatting token correlation.count | only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step
+    "#]],
+    );
+}
+
+#[test]
+fn sequences_have_the_alerts_of_eql() {
+    let Some(directory) = directory("correlation") else { return };
+    let cases = std::fs::read_to_string(directory.join("eql-sequences.jsonl")).unwrap();
+    let mut alerts = 0;
+    for line in cases.lines() {
+        let case: Value = serde_json::from_str(line).unwrap();
+        let steps = case["steps"].as_array().unwrap().iter().enumerate().map(|(index, step)| {
+            let mut written =
+                json!({"condition": step[0], "by": [if step[1] == "x" { "proc.pid" } else { "proc.ppid" }]});
+            if index == 0 && case["count"] != 1 {
+                written["count"] = case["count"].clone();
+            }
+            written
+        });
+        let keys = format!("within: {}s, output: '%step1.evt.num', steps: {}", case["within"], Value::from_iter(steps));
+        let mut engine = engine(&correlation(&keys));
+        let events = case["events"].as_array().unwrap();
+        let second = |index: &Value| events[usize::try_from(index.as_u64().unwrap()).unwrap()][0].as_u64().unwrap();
+        // With a count, only the time of the first event is known.
+        let is_counted = case["count"] != 1;
+        let mut found = Vec::new();
+        for (index, event) in events.iter().enumerate() {
+            let event = json!({"evt.type": "execve", "evt.num": index, "evt.rawtime": event[0].as_u64().unwrap() * SECOND,
+                "proc.args": event[1], "proc.pid": event[2], "proc.ppid": event[3]});
+            for alert in evaluate(&mut engine, &event) {
+                let started = (alert.time.0 - number(&alert, "correlation.duration")) / SECOND;
+                found.push(json!([if is_counted { started } else { number(&alert, "step1.evt.num") }, index]));
+            }
+        }
+        let expected = case["alerts"].as_array().unwrap().iter();
+        let expected = expected.map(|it| if is_counted { json!([second(&it[0]), it[1]]) } else { it.clone() });
+        assert_eq!(found, expected.collect::<Vec<_>>(), "{line}");
+        alerts += found.len();
+    }
+    assert_eq!((cases.lines().count(), alerts), (600, 1_828));
+}

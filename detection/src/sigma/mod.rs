@@ -1,0 +1,78 @@
+//! Translates the detections of Sigma rules into conditions (<https://sigmahq.io/sigma-specification>).
+
+mod detection;
+mod field;
+mod value;
+
+pub(crate) use detection::translate;
+pub(crate) use field::{Category, key_field};
+use tiercel_alert::Priority;
+use tiercel_config::yaml::{self, Node};
+
+/// The names of Sigma's levels, from the lowest.
+pub const LEVELS: [(&str, Priority); 5] = [
+    ("informational", Priority::Informational),
+    ("low", Priority::Notice),
+    ("medium", Priority::Warning),
+    ("high", Priority::Error),
+    ("critical", Priority::Critical),
+];
+
+/// The lowest level that an agent loads by default: medium. Lower ones describe ordinary administration.
+pub const DEFAULT_LEVEL: Priority = Priority::Warning;
+
+/// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the author.
+pub(crate) const AUTHOR: &str = "sigma.author";
+pub(crate) const ID: &str = "sigma.id";
+
+/// A document of a Sigma file has one of these keys.
+const KINDS: [&str; 4] = ["detection", "logsource", "correlation", "filter"];
+
+/// A rule cannot be translated.
+#[derive(Debug)]
+pub(crate) struct SigmaError {
+    /// Byte offset in the file.
+    pub(crate) offset: usize,
+    pub(crate) message: String,
+    pub(crate) hint: String,
+    /// Whether the rule is valid in Sigma, and only needs something that the agent does not have.
+    pub(crate) is_unsupported: bool,
+}
+
+impl SigmaError {
+    fn invalid(node: &Node, message: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { offset: node.offset, message: message.into(), hint: hint.into(), is_unsupported: false }
+    }
+
+    /// For a name that is not among the `supported` ones. `others` are valid in Sigma.
+    fn unknown(node: &Node, what: &str, name: &str, supported: &[&str], others: &[&str]) -> Self {
+        let is_unsupported = others.contains(&name);
+        let hint = match tiercel_config::closest(name, supported).filter(|_| !is_unsupported) {
+            Some(name) => format!("did you mean '{name}'?"),
+            None => format!("supported: {}", supported.join(", ")),
+        };
+        let message = format!("{} {what} '{name}'", if is_unsupported { "unsupported" } else { "unknown" });
+        Self { is_unsupported, ..Self::invalid(node, message, hint) }
+    }
+}
+
+pub(crate) fn is_document(document: &Node) -> bool {
+    KINDS.iter().any(|key| document.get(key).is_some_and(|value| value.scalar().is_none()))
+}
+
+/// Returns whether a text is a Sigma file, valid or not.
+pub fn is_file(text: &str) -> bool {
+    yaml::parse(text).map_or_else(|_| text.contains("logsource"), |documents| documents.iter().any(is_document))
+}
+
+/// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to `mitre_defense_evasion`, as in Falco's rules.
+pub(crate) fn tag(tag: &str) -> String {
+    match tag.strip_prefix("attack.") {
+        Some(id) if id.contains(|character: char| character.is_ascii_digit()) => id.to_ascii_uppercase(),
+        Some(tactic) => format!("mitre_{}", tactic.replace('-', "_")),
+        None => tag.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

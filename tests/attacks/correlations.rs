@@ -1,0 +1,93 @@
+//! Keys and correlations with a real agent.
+
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use tiercel_tests::harness::workloads::attack_steps::{AttackTest, alerts_of, rules_of};
+use tiercel_tests::harness::{missing_kernel_support, skip};
+
+const RULES: &str = "
+- {rule: First, desc: d, condition: evt.type = openat and fd.filename = first, output: o %proc.tree, priority: INFO}
+- correlation: Pair
+  desc: d
+  within: 1m
+  by: [fd.directory]
+  steps:
+    - condition: evt.type = openat and fd.filename = first
+    - condition: evt.type = openat and fd.filename = second
+  output: o %step1.user.uid %user.uid
+  priority: INFO
+- correlation: Run
+  desc: d
+  within: 1m
+  by: [fs.key]
+  steps:
+    - condition: evt.type = openat and evt.is_open_write = true and fd.filename = download
+    - condition: evt.type = execve
+  output: o
+  priority: INFO
+";
+
+/// Runs the steps, each in a directory of its own. `$AGENT` is the PID of the agent, `$RULES` and `$ALERTS` are its files.
+#[track_caller]
+fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
+    if let Some(why) = missing_kernel_support() {
+        skip(name, &why);
+        return None;
+    }
+    let test = AttackTest::start(name, Vec::new(), RULES, "first").unwrap();
+    let (rules, alerts) = (test.scratch.join("99-test.yaml"), test.agent.alerts_file());
+    let (agent, rules, alerts) = (test.agent.daemon().pid(), rules.display(), alerts.display());
+    let prefix = format!("AGENT={agent} RULES={rules} ALERTS={alerts}; cd $(mktemp -d -p $T); chmod 777 .");
+    let scripts: Vec<_> = steps.iter().map(|(name, script)| (*name, format!("{prefix}\n{script}"))).collect();
+    Some(test.run(scripts.iter().map(|(name, script)| (*name, script.as_str()))).unwrap())
+}
+
+#[test]
+fn rule_does_not_hide_a_step_and_a_reload_keeps_it() {
+    let reload = r#": > first
+        echo '- {rule: Reloaded, desc: d, condition: evt.type = openat and fd.filename = probe, output: o, priority: INFO}' >> $RULES
+        kill -HUP $AGENT
+        for i in {1..200}; do : > probe; sleep 0.1; grep -q '"rule":"Reloaded"' $ALERTS && break; done
+        : > second"#;
+    let steps = [("pair", ": > first; : > second"), ("reversed", ": > second; : > first"), ("reload", reload)];
+    let Some(alerts) = run("reload", &steps) else { return };
+    assert_eq!(rules_of("pair", &alerts), ["First", "Pair"]);
+    assert_eq!(rules_of("reversed", &alerts), ["First"]);
+    assert_eq!(BTreeSet::from_iter(rules_of("reload", &alerts)), ["First", "Pair", "Reloaded"].into());
+}
+
+/// The events of a user without an account wait for the name, while later ones are evaluated.
+#[test]
+fn delayed_event_keeps_its_place() {
+    let opens = |user, early, late| {
+        format!(
+            "python3 -c \"import os; os.seteuid({user}); open('{early}', 'w'); os.seteuid(0); open('{late}', 'w')\"; sleep 2"
+        )
+    };
+    let steps = [("pair", opens(54_321, "first", "second")), ("reversed", opens(54_322, "second", "first"))];
+    let Some(alerts) = run("delayed", &steps.each_ref().map(|(name, script)| (*name, script.as_str()))) else { return };
+    let pairs = alerts.iter().filter(|alert| alert["rule"] == "Pair");
+    assert_eq!(Vec::from_iter(pairs.map(|alert| &alert["output_fields"]["step1.user.uid"])), [54_321]);
+}
+
+/// ext4 gives the inode of a deleted file to the next new one.
+#[test]
+fn key_of_a_file_follows_a_rename_but_not_its_inode() {
+    let reused = "for i in {1..20}; do cp /usr/bin/true download; rm download; cp /usr/bin/true $i; ./$i; done";
+    let steps = [("reused", reused), ("renamed", "cp /usr/bin/true download; mv download a; ./a")];
+    let Some(alerts) = run("file-key", &steps) else { return };
+    assert_eq!([rules_of("reused", &alerts), rules_of("renamed", &alerts)], [vec![], vec!["Run"]]);
+}
+
+#[test]
+fn tree_does_not_depend_on_depth_or_reparenting() {
+    let nested = "nest() { if [ $1 = 0 ]; then : > first; else (nest $(($1 - 1)); true); fi; }
+        nest 0; nest 3; nest 12; ( (sleep 0.2; exec touch first) & ); sleep 1";
+    let Some(alerts) = run("tree", &[("nested", nested)]) else { return };
+    let trees = alerts_of("nested", &alerts).into_iter().map(|alert| &alert["output_fields"]["proc.tree"]);
+    let trees: Vec<_> = trees.map(|tree| tree.as_str().unwrap()).collect();
+    assert_eq!(trees, [trees[0]; 4]);
+}
