@@ -8,6 +8,18 @@ export function field(alert: Alert | null | undefined, name: string): string {
   return value === null || value === undefined ? "" : String(value);
 }
 
+/** The field in which a correlation lists its steps, each as a time and a description of the event. */
+export const STEPS = "correlation.steps";
+
+/** Empty for the alert of a rule. Any sender can set the field, so nothing is assumed about its value. */
+export function stepsOf(alert: Alert): { time: string; event: string }[] {
+  const steps: unknown = alert.output_fields[STEPS];
+  return (Array.isArray(steps) ? steps : []).map(String).map((step) => {
+    const [time = "", ...words] = step.split(" ");
+    return Number.isNaN(Date.parse(time)) ? { time: alert.time, event: step } : { time, event: words.join(" ") };
+  });
+}
+
 /** `namespace/workload`, else the host. */
 export function resourceOf(alert: Alert): string {
   const namespace = field(alert, "k8s.ns.name");

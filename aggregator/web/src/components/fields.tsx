@@ -1,4 +1,5 @@
 /** Fields of an alert, each with its actions. */
+import { STEPS } from "../api/alerts";
 import type { Alert } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
 import { visible } from "../format";
@@ -13,7 +14,7 @@ const FIRST = ["proc", "user", "fd", "container", "k8s"];
 export function Fields({ alert }: { alert: Alert }) {
   const rank = (name: string) => (FIRST.indexOf(name.split(".")[0] ?? "") + FIRST.length + 1) % (FIRST.length + 1);
   const names = Object.keys(alert.output_fields)
-    .filter((name) => alert.output_fields[name] !== null)
+    .filter((name) => alert.output_fields[name] !== null && name !== STEPS)
     .sort((left, right) => rank(left) - rank(right) || left.localeCompare(right));
   return (
     <section>

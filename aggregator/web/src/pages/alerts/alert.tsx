@@ -1,7 +1,7 @@
 /** One alert with everything that is known about it. No tabs: hidden content is not read. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { field, priorityClass } from "../../api/alerts";
+import { field, priorityClass, stepsOf } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import type {
@@ -80,6 +80,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
       <FindingStatus finding={finding} />
       <ResolvedPath alert={alert} />
       <Description rule={alert.rule} />
+      <Steps alert={alert} />
       <Processes alert={alert} />
       <NotificationHistory alert={alert} finding={finding} />
       <FindingNotes fingerprint={alert.fingerprint} />
@@ -140,6 +141,28 @@ function Description({ rule }: { rule: string }) {
       <p>
         <RuleText text={description} /> <a href={href(path)}>Rule</a>
       </p>
+    </section>
+  );
+}
+
+function Steps({ alert }: { alert: AlertType }) {
+  const steps = stepsOf(alert);
+  if (steps.length === 0) return null;
+  return (
+    <section>
+      <h2>
+        Steps <span class="dim">{plural(Number(field(alert, "correlation.count")) || steps.length, "event")}</span>
+      </h2>
+      <ol class="correlation-steps mono">
+        {steps.map(({ time, event }, index) => (
+          <li key={index}>
+            <time class="quiet" dateTime={time} title={`${time} (UTC)`}>
+              {clock(time)}
+            </time>{" "}
+            {visible(event)}
+          </li>
+        ))}
+      </ol>
     </section>
   );
 }
