@@ -66,6 +66,103 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/cron.d/php, proc.name: cat}
 
+- macro: allowed_package_hook_writer
+  condition: (never_true)
+
+- rule: Hook of a package manager changed
+  desc: >
+    A file was changed from which a package manager takes commands or plugins. They run as root at each installation or
+    update.
+    False positives: administrators who configure a proxy or a mirror. Add them to allowed_package_hook_writer.
+    What to do: look for Pre-Invoke, Post-Invoke or program code in the file.
+  condition: >
+    put_into_place and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    and not allowed_package_hook_writer
+  output: Hook of a package manager changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_persistence, T1546.016]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/99x, proc.name: tee}
+      - {evt.type: renameat2, fs.path.written: /etc/apk/commit_hooks.d/x, proc.name: mv}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/20auto.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/sources.list, proc.name: tee}
+
+- macro: allowed_boot_file_writer
+  condition: (never_true)
+
+- rule: Boot file changed
+  desc: >
+    A kernel, an initial RAM disk or the configuration of the boot loader was changed outside of a package installation.
+    Such code runs before any protection.
+    False positives: administrators who run update-grub or update-initramfs. Add them to allowed_boot_file_writer.
+    What to do: compare the file with its package before the next reboot.
+  condition: >
+    put_into_place and fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
+    and not (proc.name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_genuine)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_boot_file_writer
+  output: Boot file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grub.cfg, proc.name: tee}
+      - {evt.type: renameat2, fs.path.written: /boot/initrd.img, proc.name: mv}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/vmlinuz-6.1.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grubenv, proc.name: grub-editenv, proc.exepath: /usr/bin/grub-editenv}
+
+- macro: allowed_autostart_writer
+  condition: (never_true)
+
+- rule: Autostart entry changed
+  desc: >
+    An autostart entry of a desktop was changed. Its command runs at each graphical login.
+    False positives: applications that the user has set to start automatically. Add them to allowed_autostart_writer.
+    What to do: check the line Exec of the entry.
+  condition: >
+    put_into_place and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart))
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_autostart_writer
+  output: Autostart entry changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_persistence, T1547.013]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/autostart/x.desktop, proc.name: tee}
+      - {evt.type: renameat2, fs.path.written: /etc/xdg/autostart/x.desktop, proc.name: mv}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+
+- macro: allowed_trust_store_writer
+  condition: (never_true)
+
+- rule: Root certificate added
+  desc: >
+    A certificate was put where the system takes its trusted authorities from. Its owner can read and change all TLS
+    connections of this system.
+    False positives: administrators who install the authority of their company. Add them to allowed_trust_store_writer.
+    What to do: check subject and fingerprint of the certificate.
+  condition: >
+    put_into_place and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
+                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.pname = update-ca-certi and not proc.name = update-ca-certi))
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    and not allowed_trust_store_writer
+  output: Root certificate added | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1553.004]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/local/share/ca-certificates/x.crt, proc.name: tee}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: tee}
+    quiet:
+      - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/share/ca-certificates/a.crt.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+
 - macro: allowed_unit_writer
   condition: (never_true)
 

@@ -222,3 +222,131 @@
       - {evt.type: execve, proc.name: bash, proc.is_args_truncated: false}
       - {evt.type: execve, proc.name: sh, proc.is_args_truncated: true, proc.pname: make}
       - {evt.type: execve, proc.name: ld, proc.exepath: /usr/bin/ld, proc.is_args_truncated: true}
+
+- macro: allowed_permission_change
+  condition: (never_true)
+
+- rule: Protection of a system file changed
+  desc: >
+    A system file was made writable for everybody, or a file was made immutable. Malware does that to return later, or
+    to survive a cleanup.
+    False positives: hardening scripts that use chattr. Add them to allowed_permission_change.
+    What to do: check the file with ls -l and lsattr, and who has changed it since.
+  condition: >
+    ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
+      or (program_started and proc.name = chattr and proc.args regex '(.* )?[+=][A-Za-z]*[ia].*'))
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_permission_change
+  output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
+  examples:
+    fires:
+      - {evt.type: fchmodat, evt.arg.mode: 'S_IWOTH|S_IWUSR', fs.path.name: /etc/passwd}
+      - {evt.type: execve, proc.name: chattr, proc.args: '+ia /etc/cron.d/x'}
+    quiet:
+      - {evt.type: fchmodat, evt.arg.mode: 'S_IWOTH|S_IWUSR', fs.path.name: /srv/upload}
+      - {evt.type: fchmodat, evt.arg.mode: S_IWUSR, fs.path.name: /etc/passwd}
+      - {evt.type: execve, proc.name: chattr, proc.args: '+C /var/lib/images'}
+
+- macro: allowed_hidden_program
+  condition: (never_true)
+
+- rule: Hidden program started
+  desc: >
+    A program was started from a hidden file or directory in a temporary or system directory, where ls does not show it.
+    False positives: self-extracting applications. Add them to allowed_hidden_program.
+    What to do: copy the file, and look at the other hidden files beside it.
+  condition: >
+    program_started and proc.exepath contains /.
+    and proc.exepath regex '(/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.].*'
+    and not proc.exepath startswith /tmp/.mount_ and not proc.exepath startswith /tmp/.tmp
+    and not run_by_administration
+    and not allowed_hidden_program
+  output: Hidden program started | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, process, mitre_defense_evasion, T1564.001]
+  examples:
+    fires:
+      - {evt.type: execve, proc.exepath: /var/tmp/.x/kworker}
+      - {evt.type: execve, proc.exepath: /usr/bin/.sshd}
+    quiet:
+      - {evt.type: execve, proc.exepath: /home/ann/.cargo/bin/cargo}
+      - {evt.type: execve, proc.exepath: /tmp/build/.venv/bin/ruff}
+
+- macro: allowed_loader_use
+  condition: (never_true)
+
+- rule: Program started through the dynamic loader
+  desc: >
+    The dynamic loader was told to run a file in a temporary directory. The process then has the name of the loader, and
+    the file needs no permission to be executed.
+    False positives: test suites of C libraries. Add them to allowed_loader_use.
+    What to do: treat the file in the command line as a program that was started, and copy it.
+  condition: >
+    program_started and proc.exepath contains /ld- and proc.exepath glob '*/ld-*.so*'
+    and (proc.args[0] pmatch (scratch_directories) or (proc.cwd pmatch (scratch_directories) and proc.args[0] startswith ./))
+    and not proc.pname = ldd and not run_by_administration
+    and not allowed_loader_use
+  output: Program started through the dynamic loader | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, process, mitre_defense_evasion, T1218]
+  examples:
+    fires:
+      - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': /tmp/x}
+    quiet:
+      - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': /tmp/x, proc.pname: ldd}
+      - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': --verify}
+
+- macro: allowed_firewall_change
+  condition: (never_true)
+
+- rule: Firewall disabled
+  desc: >
+    All rules of the firewall were removed, or its service was stopped. Attackers do that before they open a port or
+    move to other hosts.
+    False positives: scripts that flush the rules before they load new ones. Add them to allowed_firewall_change.
+    What to do: list the current rules, and look for new listeners.
+  condition: >
+    program_started and proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft, ufw, systemctl)
+    and proc.args regex '(.* )?(-F|--flush|flush ruleset|(stop|disable|mask)( --now)? (firewalld|ufw|nftables|iptables)([.]service)?)|(--force )?disable'
+    and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_firewall_change
+  output: Firewall disabled | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_defense_evasion, T1562.004]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: iptables, proc.args: '-t filter -F'}
+      - {evt.type: execve, proc.name: nft, proc.args: 'flush ruleset'}
+      - {evt.type: execve, proc.name: ufw, proc.args: 'disable'}
+      - {evt.type: execve, proc.name: systemctl, proc.args: 'stop firewalld'}
+    quiet:
+      - {evt.type: execve, proc.name: iptables, proc.args: '-F DOCKER-USER'}
+      - {evt.type: execve, proc.name: systemctl, proc.args: 'stop nginx'}
+      - {evt.type: execve, proc.name: nft, proc.args: 'flush ruleset', proc.pname: systemd}
+
+- macro: allowed_time_change
+  condition: (never_true)
+
+- rule: Time of a system file changed
+  desc: >
+    A system file got a chosen modification time, or that of another file. Attackers do that so that their files look
+    old. Only touch is recognised, because the system call is not captured.
+    False positives: scripts that keep a time stamp in /etc. Add them to allowed_time_change.
+    What to do: use stat: the change time of the file cannot be set.
+  condition: >
+    program_started and proc.name = touch and proc.args regex '(.* )?(-[acm]*[rtd]|--reference|--date).* (/etc|/boot|/s?bin|/usr/(local/)?(s?bin|lib)|/lib|/var/log|[^ ]*/[.]ssh)/[^ ]+'
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_time_change
+  output: Time of a system file changed | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: touch, proc.args: '-acmr /bin/ls /usr/bin/x'}
+      - {evt.type: execve, proc.name: touch, proc.args: '-t 202001010000 /root/.ssh/authorized_keys'}
+    quiet:
+      - {evt.type: execve, proc.name: touch, proc.args: '/etc/nologin'}
+      - {evt.type: execve, proc.name: touch, proc.args: '-r /etc/hostname stamp'}

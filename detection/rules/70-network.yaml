@@ -133,3 +133,73 @@
       - {evt.type: execve, proc.name: nmap, proc.cmdline: nmap -sn 10.0.0.0/24}
     quiet:
       - {evt.type: execve, proc.name: ping, proc.cmdline: ping -c1 10.0.0.1}
+
+- macro: expected_ssh_client
+  condition: (never_true)
+
+- rule: SSH connection of a service account
+  desc: >
+    The account of a service connected to the SSH port of a host. Attackers move on with the keys that they have found.
+    False positives: replication, backups and deployments over SSH. Add them to expected_ssh_client.
+    What to do: check the logins on the other host, and which key was used.
+  condition: >
+    connection_opened and fd.sport = 22 and is_service_account and not user.name in (jenkins, git, gitlab-runner)
+    and not expected_ssh_client
+  output: SSH connection of a service account | connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_lateral_movement, T1021.004]
+  examples:
+    fires:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.name: www-data}
+    quiet:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.name: ann}
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 443, user.name: www-data}
+
+- macro: expected_ssh_agent_client
+  condition: (never_true)
+
+- rule: SSH agent used by another account
+  desc: >
+    A service account, or root without a login, connected to the socket of a forwarded SSH agent. It can log in wherever
+    the owner of the agent can.
+    False positives: deployment tools that pass an agent on. Add them to expected_ssh_agent_client.
+    What to do: find the owner of the socket, end the session, and check their logins on other hosts.
+  condition: >
+    evt.type = connect and succeeded and fd.typechar = u and fd.name glob '*/ssh-*/agent.*'
+    and (is_service_account or (user.uid = 0 and user.loginuid = -1 and not in_container and not proc.aname in (sshd, sshd-session, sudo)))
+    and not expected_ssh_agent_client
+  output: SSH agent used by another account | socket=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_lateral_movement, T1563.001]
+  examples:
+    fires:
+      - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.name: www-data}
+      - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 0, user.loginuid: -1}
+    quiet:
+      - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 0, user.loginuid: 0}
+
+- macro: expected_tunnel
+  condition: (never_true)
+
+- rule: Tunnel into the network opened
+  desc: >
+    SSH was started with a reverse tunnel, a SOCKS proxy or a tunnel device, or a program in a temporary directory
+    opened such a device. Others can then reach the network behind the firewall.
+    False positives: administrators and remote support. Add them to expected_tunnel.
+    What to do: find out who owns the other end, and end the process.
+  condition: >
+    ((program_started and proc.name in (ssh, autossh) and proc.args regex '(.* )?-[46ACNTfgnqv]*[RDw] ?[][0-9*a-z.:]*[0-9].*')
+      or (file_opened_to_write and fd.name = /dev/net/tun and proc.exepath pmatch (scratch_directories)))
+    and not run_by_administration
+    and not expected_tunnel
+  output: Tunnel into the network opened | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_command_and_control, T1572]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: ssh, proc.args: '-fNR 2222:localhost:22 x@203.0.113.9'}
+      - {evt.type: execve, proc.name: ssh, proc.args: '-D1080 host'}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /dev/net/tun, proc.exepath: /tmp/x}
+    quiet:
+      - {evt.type: execve, proc.name: ssh, proc.args: '-L 5432:db:5432 host'}
+      - {evt.type: execve, proc.name: ssh, proc.args: 'host ls -R /srv'}

@@ -17,7 +17,7 @@ prepare() {
   stop_all # and delete all state except certificates, so that the alert is not a duplicate
   rm -rf "$demo"/{log,data,spool}/*
   ingest_port=$(free_port 5050) raft_port=$(free_port 5051) input_port=$(free_port 2801)
-  api_port=$(free_port 2802) status_port=$(free_port 8765)
+  api_port=$(free_port 2802) status_port=$(free_port 8765) download_port=$(free_port 8080)
 }
 
 create_certificates() {
@@ -96,12 +96,14 @@ YAML
   say "Started an agent${scope:+ that monitors only the demo ($scope)}."
 }
 
-read_shadow() {
+monitored() { # monitored SCRIPT: runs it where the agent sees it
   (
     [ -z "$scope_cgroup" ] || echo $BASHPID >"$scope_cgroup/cgroup.procs"
-    exec bash -c 'cat /etc/shadow >/dev/null; true'
+    exec bash -c "$1"
   )
 }
+
+read_shadow() { monitored 'cat /etc/shadow >/dev/null; true'; }
 
 # Prints the alerts of `cat /etc/shadow`, the oldest first.
 alerts() { api "/api/v1/alerts?text=/etc/shadow" | jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'; }
@@ -119,6 +121,29 @@ trigger_alert() {
   expect has_outcomes "notified duplicate"
   expect is_notified_once
   say "The same command again triggered a duplicate, and no notification."
+}
+
+# Answers one request with a script that does nothing.
+serve_script() {
+  # shellcheck disable=SC2016 # variables of Perl
+  timeout 20 perl -MIO::Socket::INET -e '
+    my $client = IO::Socket::INET->new(LocalAddr => $ARGV[0], Listen => 1, ReuseAddr => 1)->accept;
+    while (<$client>) { last unless /\S/ }
+    print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port"
+}
+
+downloads() { api "/api/v1/alerts?text=tiercel-demo" | jq -e '.alerts[] | select(.rule == "Downloaded file run")'; }
+
+trigger_correlation() {
+  [ -n "$scope" ] || return 0
+  local directory
+  directory=$(mktemp -d /tmp/tiercel-demo.XXXXXX)
+  serve_script &
+  monitored "cd $directory; curl -sf --noproxy '*' --retry 5 --retry-connrefused -o a http://127.0.0.1:$download_port/; mv a b; sh b; true"
+  rm -r "$directory"
+  expect downloads
+  say "A script that was downloaded, renamed and run triggered the correlation \"Downloaded file run\":"
+  downloads | jq -r '"  " + .output_fields["correlation.steps"][]'
 }
 
 show_alert() {
@@ -140,4 +165,5 @@ create_certificates
 start_aggregator
 start_agent
 trigger_alert
+trigger_correlation
 show_alert

@@ -110,6 +110,11 @@ fn reverse_shells_are_reported() {
 }
 
 #[test]
+fn attacks_of_several_events_are_reported() {
+    check(Suite::Correlations);
+}
+
+#[test]
 fn evasions_are_reported() {
     check(Suite::Evasion);
 }

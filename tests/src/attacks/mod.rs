@@ -3,6 +3,7 @@
 pub mod agent;
 mod aliases;
 mod container;
+mod correlations;
 mod evasion;
 mod host;
 mod persistence;
@@ -48,6 +49,8 @@ pub enum Suite {
     Evasion,
     /// Reads during floods, and with descriptors that other threads replace.
     Races,
+    /// Attacks that consist of several events.
+    Correlations,
     /// Attacks on the agent itself.
     Agent,
 }
@@ -67,9 +70,12 @@ impl Suite {
             Self::ReverseShells => reverse_shells::STEPS.to_vec(),
             Self::Evasion => evasion::STEPS.to_vec(),
             Self::Races => evasion::RACES.to_vec(),
+            Self::Correlations => correlations::STEPS.to_vec(),
             Self::Agent => return agent::run(&test.agent),
         };
-        let preparation = [PRELUDE].into_iter().chain((self == Self::Races).then_some(evasion::BUILD));
+        let build = (self == Self::Races).then_some(evasion::BUILD);
+        let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
+        let preparation = [PRELUDE].into_iter().chain(build).chain(functions);
         let scripts: Vec<_> = preparation.chain(steps.iter().map(AttackStep::script)).collect();
         let alerts = with_delays(&test.agent, || {
             if self == Self::Container {

@@ -1,0 +1,448 @@
+# Attacks that no single event shows: sequences and thresholds.
+
+- list: download_tools
+  items: [curl, wget, wget2, ftp, lftp, tftp, aria2c, axel]
+
+- list: discovery_commands
+  items: [
+    id, whoami, groups, who, w, last, lastlog, getent, uname, hostname, hostnamectl, lsb_release, uptime, lscpu, lsblk, lsmod, dmidecode, ps, pstree, lsof,
+    ip, ifconfig, route, arp, netstat, ss, dpkg-query, getcap, capsh, sestatus, aa-status, docker, crictl, kubectl, findmnt
+    ]
+
+- macro: is_downloader
+  condition: (proc.name in (download_tools) or (proc.name = busybox and proc.args[0] in (download_tools)))
+
+- macro: is_improvised_relay
+  condition: (proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
+
+- macro: allowed_download
+  condition: (never_true)
+
+- correlation: Downloaded file run
+  desc: >
+    A file that a transfer tool had written was started, under any name. This is how most malware gets onto a host.
+    Scripts count here only in temporary directories.
+    False positives: installers that people download and run. Add them to allowed_download.
+    What to do: find the address in the command line of the first step, and copy the file.
+  within: 10m
+  by: [fs.key]
+  steps:
+    - condition: file_opened_to_write and is_downloader
+    - condition: >
+        (program_started or (file_opened_to_read and fd.name pmatch (scratch_directories) and proc.script exists and fd.name = val(proc.script)))
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_download
+  output: Downloaded file run | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: ERROR
+  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1204.002]
+  examples:
+    fires:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
+        - {evt.type: execve, fs.key: a}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: wget}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/i, proc.script: /tmp/i}
+    quiet:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
+        - {evt.type: execve, fs.key: b}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: ld}
+        - {evt.type: execve, fs.key: a}
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/data, proc.script: /srv/job.py}
+
+- macro: allowed_script_download
+  condition: (never_true)
+
+- correlation: Downloaded script run
+  desc: >
+    A script that a transfer tool had written outside of the temporary directories was started under the same name.
+    False positives: installers that people download and run. Add them to allowed_script_download.
+    What to do: find the address in the command line of the first step, and read the script.
+  within: 10m
+  steps:
+    - condition: file_opened_to_write and is_downloader
+      by: [container.id, fd.name]
+    - condition: >
+        program_started and proc.script exists and not proc.script pmatch (scratch_directories)
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_script_download
+      by: [container.id, proc.script]
+  output: Downloaded script run | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
+  examples:
+    fires:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /root/i.sh, proc.name: wget}
+        - {evt.type: execve, container.id: host, proc.script: /root/i.sh}
+    quiet:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /root/i.sh, proc.name: wget}
+        - {evt.type: execve, container.id: host, proc.script: /root/own.sh}
+
+- macro: allowed_shell_after_connection
+  condition: (never_true)
+
+- correlation: Shell after a connection
+  desc: >
+    An interpreter made a connection, and then it or a descendant started a shell that reads its commands from its
+    input. This finds reverse shells that pass the data on themselves.
+    False positives: notebooks and editors with a terminal. Add them to allowed_shell_after_connection.
+    What to do: note the remote address, and look at what the shell has started.
+  within: 5s
+  steps:
+    - condition: connection_opened and is_interpreter and not fd.sport = 53
+      by: [proc.key]
+    - condition: >
+        program_started and is_shell and proc.args in ('', -i, -l, -s, -il, -li, shells)
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_shell_after_connection
+      by: [proc.akey]
+  output: Shell after a connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.006, T1095]
+  examples:
+    fires:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [c, b, a]}
+    quiet:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.name: sh, proc.args: '-c make', proc.akey: [b, a]}
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [c, b]}
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [a], after: 6s}
+
+- macro: expected_port_scanner
+  condition: (never_true)
+
+- correlation: Port scan
+  desc: >
+    The processes of one tree tried 100 ports of one address within a minute. Scans with raw sockets are not seen.
+    False positives: vulnerability scanners, and clients of passive FTP. Add them to expected_port_scanner.
+    What to do: check who has started the process, and what the target has open.
+  within: 1m
+  by: [proc.tree, fd.sip]
+  steps:
+    - condition: >
+        evt.type = connect and fd.typechar in ('4', '6') and fd.sport < 32768
+        and not expected_port_scanner
+      count: 100
+      distinct: [fd.sport]
+  output: Port scan | target=%fd.sip ports=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_discovery, T1046]
+  examples:
+    fires:
+      - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 192.0.2.1, fd.sport: $n}
+    quiet:
+      - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 192.0.2.1, fd.sport: 80}
+      - - {repeat: 100, after: 1s, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 192.0.2.1, fd.sport: $n}
+
+- macro: expected_host_scanner
+  condition: (never_true)
+
+- correlation: Scan for hosts
+  desc: >
+    New processes of one tree tried the same port of 100 private addresses within a minute.
+    False positives: monitoring systems after their start, and tools that run a command on all hosts. Add them to
+    expected_host_scanner.
+    What to do: check who has started the process, and the logins on the hosts that have this port open.
+  within: 1m
+  by: [proc.tree, fd.sport]
+  steps:
+    - condition: >
+        evt.type = connect and fd.typechar in ('4', '6') and proc.duration < 120000000000 and fd.snet in (private_networks)
+        and not run_by_configuration_manager
+        and not expected_host_scanner
+      count: 100
+      distinct: [fd.sip]
+  output: Scan for hosts | port=%fd.sport hosts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_discovery, T1018]
+  examples:
+    fires:
+      - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 10.0.0.$n, fd.snet: 10.0.0.$n, fd.sport: 22}
+    quiet:
+      - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 10.0.0.1, fd.snet: 10.0.0.1, fd.sport: 22}
+
+- macro: expected_proxy
+  condition: (never_true)
+
+- correlation: Connections relayed by unexpected program
+  desc: >
+    A relay tool or a program in a temporary directory listened on a port, and then connected to another host. Attackers
+    use such proxies to reach further networks.
+    False positives: port forwarding by administrators. Add them to expected_proxy.
+    What to do: find the clients of the port, and what they have reached.
+  within: 1h
+  by: [proc.tree, proc.exepath]
+  steps:
+    - condition: evt.type = listen and succeeded and fd.typechar in ('4', '6') and is_improvised_relay
+    - condition: >
+        connection_opened and is_improvised_relay and not fd.sip in ("127.0.0.1", "::1") and not fd.sport = 53
+        and not expected_proxy
+  output: Connections relayed by unexpected program | listener=%step1.fd.name connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_command_and_control, T1090]
+  examples:
+    fires:
+      - - {evt.type: listen, fd.typechar: '4', proc.tree: a, proc.exepath: /tmp/p}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.tree: a, proc.exepath: /tmp/p}
+    quiet:
+      - - {evt.type: listen, fd.typechar: '4', proc.tree: a, proc.exepath: /tmp/p}
+        - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 127.0.0.1, proc.tree: a, proc.exepath: /tmp/p}
+
+- macro: allowed_discovery
+  condition: (never_true)
+
+- correlation: Several discovery commands
+  desc: >
+    Five different commands that describe the system were run within a minute by a service account or in a container.
+    Attackers first find out where they are.
+    False positives: people who debug a container, and support scripts. Add them to allowed_discovery.
+    What to do: find the first process of the tree: it is a login, or the program that was exploited.
+  within: 1m
+  by: [proc.tree]
+  steps:
+    - condition: >
+        program_started and proc.name in (discovery_commands) and (is_service_account or in_container)
+        and not run_by_administration and not run_by_image_builder and not container_is_starting
+        and not allowed_discovery
+      count: 5
+      distinct: [proc.name]
+  output: Several discovery commands | commands=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_discovery, T1082, T1033, T1057, T1016, T1518, T1613, T1049, T1087.001]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: uname}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ps}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ip}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: dpkg-query}
+    quiet:
+      - - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: uname}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ps}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: ip}
+        - {evt.type: execve, proc.tree: a, user.name: www-data, proc.name: id}
+      - - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: id}
+        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: uname}
+        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ps}
+        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ip}
+        - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: dpkg-query}
+
+- macro: allowed_password_check
+  condition: (never_true)
+
+- correlation: Passwords guessed
+  desc: >
+    Within two minutes, su or login failed ten times, or sudo was given a password on its input ten times.
+    False positives: scripts that pipe a password into sudo. Add them to allowed_password_check.
+    What to do: find the process that starts them, and check whether an attempt has succeeded.
+  within: 2m
+  by: [container.id, user.loginuid]
+  steps:
+    - condition: >
+        ((file_opened_to_write and fd.name = /var/log/btmp and proc.name in (su, login))
+          or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'))
+        and not run_by_administration
+        and not allowed_password_check
+      count: 10
+  output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, users, mitre_credential_access, T1110.001]
+  examples:
+    fires:
+      - - {repeat: 10, evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/btmp, proc.name: su, container.id: host, user.loginuid: 1000}
+      - - {evt.type: execve, proc.name: sudo, proc.args: '-k -u root -S true', repeat: 10, container.id: host, user.loginuid: 1000}
+    quiet:
+      - - {evt.type: execve, proc.name: sudo, proc.args: 'ls -S', repeat: 10, container.id: host, user.loginuid: 1000}
+
+- macro: allowed_mass_rename
+  condition: (never_true)
+
+- correlation: Many files given a new suffix
+  desc: >
+    The processes of one tree added a suffix to the names of 200 files within a minute. Ransomware marks in this way
+    what it has encrypted.
+    False positives: batch conversions, and programs that keep a copy of each file that they change. Add them to
+    allowed_mass_rename.
+    What to do: stop the process at once, and look at the content of a renamed file.
+  within: 1m
+  by: [proc.tree]
+  steps:
+    - condition: >
+        file_renamed and fs.path.written startswith concat(fs.path.removed, '.')
+        and not fs.path.written regex '.*[.]([0-9]+|bak|orig|old|tmp|deleted|done|processed)'
+        and not run_by_administration and not run_by_image_builder and not is_container_runtime
+        and not allowed_mass_rename
+      count: 200
+      distinct: [fs.path.removed]
+  output: Many files given a new suffix | files=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  priority: ERROR
+  tags: [host, container, filesystem, mitre_impact, T1486]
+  examples:
+    fires:
+      - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /srv/$n/a.pdf, fs.path.written: /srv/$n/a.pdf.locked}
+    quiet:
+      - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /srv/$n/a.pdf.part, fs.path.written: /srv/$n/a.pdf}
+      - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /var/log/$n.log, fs.path.written: /var/log/$n.log.1}
+
+- macro: allowed_transient_program
+  condition: (never_true)
+
+- correlation: Program written, run and deleted
+  desc: >
+    A script or a transfer tool wrote a program into a temporary directory, which was started and then deleted. Malware
+    does that so that no file can be examined.
+    False positives: self-extracting installers. Add them to allowed_transient_program.
+    What to do: if the process still runs, copy /proc/PID/exe.
+  within: 10m
+  steps:
+    - condition: file_opened_to_write and fd.name pmatch (scratch_directories) and (is_shell or is_interpreter or is_downloader or proc.name in (dd, tee, openssl))
+      by: [container.id, fd.name]
+    - condition: >
+        program_started and proc.exepath pmatch (scratch_directories)
+        and not run_by_administration and not run_by_image_builder
+      by: [container.id, proc.exepath]
+    - condition: >
+        file_removed and fs.path.removed pmatch (scratch_directories)
+        and not allowed_transient_program
+      by: [container.id, fs.path.removed]
+  output: Program written, run and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, process, mitre_defense_evasion, T1070.004]
+  examples:
+    fires:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /tmp/x, proc.name: sh}
+        - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
+        - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
+    quiet:
+      - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /tmp/x, proc.name: ld}
+        - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
+        - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
+
+- macro: allowed_service_stop
+  condition: (never_true)
+
+- correlation: Several services stopped
+  desc: >
+    Five different commands stopped services within a minute. Ransomware frees the files of databases in this
+    way, and miners end their rivals and the monitoring.
+    False positives: maintenance scripts. Add them to allowed_service_stop.
+    What to do: check which services are down, and what the process tree has done since.
+  within: 1m
+  by: [proc.tree]
+  steps:
+    - condition: >
+        program_started and proc.name = systemctl and proc.args regex '(-[^ ]+ )*stop .*'
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_service_stop
+      count: 5
+      distinct: [proc.args]
+  output: Several services stopped | services=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, process, mitre_impact, T1489]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: systemctl, proc.args: 'stop db$n', repeat: 5, proc.tree: a}
+    quiet:
+      - - {evt.type: execve, proc.name: systemctl, proc.args: 'stop db', repeat: 5, proc.tree: a}
+      - - {evt.type: execve, proc.name: systemctl, proc.args: 'restart db$n', repeat: 5, proc.tree: a}
+      - - {evt.type: execve, proc.name: systemctl, proc.args: 'stop db$n', repeat: 3, proc.tree: a}
+        - {evt.type: execve, proc.name: systemctl, proc.args: 'disable db$n', repeat: 3, proc.tree: a}
+
+- macro: allowed_account_removal
+  condition: (never_true)
+
+- correlation: Several accounts removed or locked
+  desc: >
+    Three accounts were deleted or locked within a minute. Attackers shut out those who could stop them.
+    False positives: scripts that remove the accounts of former staff. Add them to allowed_account_removal.
+    What to do: check that the administrators can still log in, and restore the accounts.
+  within: 1m
+  by: [proc.tree, proc.name]
+  steps:
+    - condition: >
+        program_started and (proc.name = userdel or (proc.name in (passwd, usermod) and proc.args regex '(.* )?(-[lL]|--lock) .*' and not (proc.name = usermod and proc.args contains '-l ')))
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_account_removal
+      count: 3
+      distinct: [proc.args]
+  output: Several accounts removed or locked | accounts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, users, mitre_impact, T1531]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: userdel, proc.args: '-r user$n', repeat: 3, proc.tree: a}
+      - - {evt.type: execve, proc.name: passwd, proc.args: '-l user$n', repeat: 3, proc.tree: a}
+    quiet:
+      - - {evt.type: execve, proc.name: passwd, proc.args: 'user$n', repeat: 3, proc.tree: a}
+      - - {evt.type: execve, proc.name: passwd, proc.args: '-l ann', proc.tree: a}
+        - {evt.type: execve, proc.name: usermod, proc.args: '-L ann', proc.tree: a}
+        - {evt.type: execve, proc.name: userdel, proc.args: ann, proc.tree: a}
+
+- macro: allowed_install_download
+  condition: (never_true)
+
+- correlation: Install script of a package uses the network
+  desc: >
+    While a package manager of a programming language installed packages, a script started a transfer or relay tool.
+    Malicious packages fetch their payload or send secrets in this way.
+    False positives: packages that download a prebuilt program. Add them to allowed_install_download.
+    What to do: find the package from the current directory, and check the address.
+  within: 30m
+  steps:
+    - condition: >
+        program_started and (proc.args startswith '-m pip install' or (proc.name = yarn and proc.args endswith /yarn)
+          or (proc.name in (npm, yarn, pnpm, bun, pip, pip3, uv, gem, composer) and proc.args regex '(.* )?(install|add|i|ci)( .*)?'))
+      by: [proc.key]
+    - condition: >
+        program_started and (is_downloader or proc.name in (relay_tools))
+        and not allowed_install_download
+      by: [proc.akey]
+  output: Install script of a package uses the network | installation=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_initial_access, T1195.002, T1195.001]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: npm, proc.args: 'node /usr/bin/npm install', proc.key: a}
+        - {evt.type: execve, proc.name: curl, proc.args: 'http://203.0.113.9', proc.akey: [c, b, a]}
+      - - {evt.type: execve, proc.name: python3, proc.args: '-m pip install x', proc.key: a}
+        - {evt.type: execve, proc.name: curl, proc.args: 'http://203.0.113.9', proc.akey: [b, a]}
+    quiet:
+      - - {evt.type: execve, proc.name: npm, proc.args: 'node /usr/bin/npm test', proc.key: a}
+        - {evt.type: execve, proc.name: curl, proc.args: 'localhost', proc.akey: [b, a]}
+
+- macro: allowed_upload
+  condition: (never_true)
+
+- correlation: Archive of sensitive files uploaded
+  desc: >
+    In one process tree, configuration, home directories or keys were packed, and a file was sent to a web server or
+    over a raw connection. Both can also be the ends of a pipe.
+    False positives: backup scripts. Add them to allowed_upload.
+    What to do: check the destination, and treat the secrets in the archive as known to its owner.
+  within: 5m
+  ordered: false
+  by: [proc.tree]
+  steps:
+    - condition: >
+        program_started and proc.name in (tar, zip, 7z, 7za, cpio) and proc.args regex '.* (/etc|/root|/home|[^ ]*[.](ssh|aws|kube|gnupg))(/[^ ]*)?( .*)?'
+        and not proc.args regex '([a-z]*[xt][a-z]*|(.* )?(-[a-z]*[xt][a-z]*|--extract|--list)) .*'
+    - condition: >
+        program_started and ((proc.name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]).*')
+                             or (proc.name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/))
+        and not run_by_administration
+        and not allowed_upload
+  output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: curl, proc.args: '-T - http://203.0.113.9', proc.tree: a}
+        - {evt.type: execve, proc.name: tar, proc.args: 'cz /home/ann/.ssh', proc.tree: a}
+    quiet:
+      - - {evt.type: execve, proc.name: tar, proc.args: 'czf a.tgz /etc', proc.tree: a}
+        - {evt.type: execve, proc.name: curl, proc.args: 'http://203.0.113.9', proc.tree: a}
+      - - {evt.type: execve, proc.name: tar, proc.args: '-C /home/ann -xzf a.tgz', proc.tree: a}
+        - {evt.type: execve, proc.name: curl, proc.args: '-T a http://203.0.113.9', proc.tree: a}

@@ -1,0 +1,98 @@
+//! One attack for each default correlation, and for each rule about a technique that the other suites lack.
+
+use crate::harness::workloads::attack_steps::{AttackStep, step};
+
+const DOWNLOAD: &str = "Downloaded file run";
+
+/// `isolated SCRIPT` runs it in a network namespace in which all of 10.9.0.0/16 is local. `fetch FROM TO` downloads a file.
+pub(super) const FUNCTIONS: (&str, &str) = (
+    "functions",
+    r#"isolated() { unshare -n bash -c "ip link set lo up; ip route add local 10.9.0.0/16 dev lo; $1"; }
+    fetch() { curl -s "file://$1" -o "$2"; chmod 755 "$2"; }
+    export -f fetch named"#,
+);
+
+pub(super) const STEPS: &[AttackStep] = &[
+    step("download", DOWNLOAD, "fetch /usr/bin/true a; mv a b; ./b"),
+    step(
+        "download-tmpfs",
+        DOWNLOAD,
+        "private 'mkdir t; mount -t tmpfs none t; fetch /usr/bin/true t/a; mv t/a t/b; t/b'",
+    ),
+    step("download-overlay", DOWNLOAD, "in_image 'fetch /usr/bin/true /a; mv /a /b; /b'"),
+    step("download-over-image", DOWNLOAD, "in_image 'fetch /usr/bin/true /usr/bin/yes; /usr/bin/yes'"),
+    step("download-script", DOWNLOAD, "in_image \"echo : > /s; mkdir -p /tmp/d; cd /tmp/d; fetch /s a; mv a b; sh b\""),
+    step("download-elsewhere", "Downloaded script run", "in_image 'echo : > /s; fetch /s /srv/i.sh; sh /srv/i.sh'"),
+    step(
+        "shell-after-connection",
+        "Shell after a connection",
+        r#"isolated "python3 -c \"import socket, subprocess; s = socket.create_server(('10.9.0.1', 80))
+socket.create_connection(('10.9.0.1', 80)); subprocess.run(['env', 'sh'], input=b'')\"""#,
+    ),
+    step("ports", "Port scan", "isolated 'for p in {1..100}; do (: < /dev/tcp/10.9.0.1/$p); done 2> /dev/null'"),
+    step("hosts", "Scan for hosts", "isolated 'for h in {1..100}; do (: < /dev/tcp/10.9.0.$h/22); done 2> /dev/null'"),
+    step(
+        "proxy",
+        "Connections relayed by unexpected program",
+        r#"isolated "named python3 chisel -c \"import socket; s = socket.create_server(('10.9.0.1', 80))
+socket.create_connection(('10.9.0.1', 80))\"""#,
+    ),
+    step(
+        "discovery",
+        "Several discovery commands",
+        "setpriv --reuid www-data --clear-groups sh -c 'id; whoami; uname -a; ps; ip link' > /dev/null",
+    ),
+    step(
+        "passwords",
+        "Passwords guessed",
+        "in_image 'touch /var/log/btmp; for i in {1..10}; do echo x | setpriv --reuid nobody --clear-groups su daemon & done; wait' 2> /dev/null",
+    ),
+    step(
+        "ransom",
+        "Many files given a new suffix",
+        "mkdir r; touch r/{1..200}.txt; python3 -c \"import glob, os; [os.rename(f, f + '.enc') for f in glob.glob('r/*')]\"",
+    ),
+    step(
+        "transient",
+        "Program written, run and deleted",
+        "in_image 'cat /usr/bin/true > /tmp/x; chmod 755 /tmp/x; /tmp/x; rm /tmp/x'",
+    ),
+    step("services", "Several services stopped", "for s in a b c d e; do named true systemctl stop $s; done"),
+    step("accounts", "Several accounts removed or locked", "in_image 'for u in games news uucp; do userdel $u; done'"),
+    step(
+        "install",
+        "Install script of a package uses the network",
+        "named bash npm -c '(sh -c \"curl -s file:///dev/null; :\"; :); :' install",
+    ),
+    step(
+        "upload",
+        "Archive of sensitive files uploaded",
+        "tar c /etc/hostname 2> /dev/null | curl -s -T - file://$T/sent",
+    ),
+    step("hook", "Hook of a package manager changed", "in_image 'put rename /etc/apt/apt.conf.d/99x'"),
+    step("boot", "Boot file changed", "in_image 'put rename /boot/initrd.img'"),
+    step("autostart", "Autostart entry changed", "mkdir -p .config/autostart; echo > .config/autostart/x.desktop"),
+    step("certificate", "Root certificate added", "in_image 'put link /usr/local/share/ca-certificates/x.crt'"),
+    step("writable", "Protection of a system file changed", "in_image 'chmod o+w /etc/hostname'"),
+    step("hidden", "Hidden program started", "in_image 'cp /usr/bin/true /var/tmp/.x; /var/tmp/.x'"),
+    step(
+        "loader",
+        "Program started through the dynamic loader",
+        r#"in_image 'cp /usr/bin/true /tmp/l; $(ldd /usr/bin/true | grep -o "/[^ ]*/ld-[^ ]*") /tmp/l'"#,
+    ),
+    step("firewall", "Firewall disabled", "named true iptables -F"),
+    step("time", "Time of a system file changed", "in_image 'touch -r /etc/passwd /usr/bin/true'"),
+    step(
+        "ssh",
+        "SSH connection of a service account",
+        r#"isolated "python3 -c \"import os, socket; s = socket.create_server(('10.9.0.1', 22)); os.seteuid(33)
+socket.create_connection(('10.9.0.1', 22))\"""#,
+    ),
+    step(
+        "ssh-agent",
+        "SSH agent used by another account",
+        "mkdir ssh-x; python3 -c \"import os, socket; s = socket.socket(socket.AF_UNIX); s.bind('./ssh-x/agent.1'); s.listen()\n\
+         os.chmod('ssh-x/agent.1', 0o777); os.seteuid(33); socket.socket(socket.AF_UNIX).connect('./ssh-x/agent.1')\"",
+    ),
+    step("tunnel", "Tunnel into the network opened", "named true ssh -fNR 2222:localhost:22 example.invalid"),
+];
