@@ -107,11 +107,12 @@ impl FieldName {
 
     /// Returns what the value is. Names of counters and of processes are common words, so they need a number.
     pub(super) fn meaning(&self, is_number: bool) -> Meaning {
-        // A field of a step of a correlation means the same as that of the event.
-        if let Some(rest) =
-            self.0.strip_prefix("step").and_then(|rest| rest.strip_prefix(|it: char| it.is_ascii_digit()))
-            && let Some(name) = rest.strip_prefix('.')
-        {
+        // A field of a step of a correlation means the same as that of the event. Senders choose the number of prefixes.
+        let mut name = self.as_str();
+        while let [b's', b't', b'e', b'p', b'0'..=b'9', b'.', ..] = name.as_bytes() {
+            name = &name["step1.".len()..];
+        }
+        if name.len() < self.0.len() {
             return Self(name.to_owned()).meaning(is_number);
         }
         match self.as_str() {
@@ -175,6 +176,11 @@ mod tests {
         for name in names.split_whitespace() {
             assert_eq!(FieldName::new(name).meaning(is_number), meaning, "{name}");
         }
+    }
+
+    #[test]
+    fn field_of_a_step_has_its_meaning_after_any_number_of_prefixes() {
+        check(Meaning::Changing, false, &format!("step1.fs.key {}fs.key", "step2.".repeat(100_000)));
     }
 
     #[test]
