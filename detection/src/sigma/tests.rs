@@ -130,6 +130,17 @@ fn no_rule_is_lost_to_another_with_its_title_or_name() {
 }
 
 #[test]
+fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
+    let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
+    let engine = engine(&[&count, "- {correlation: together, within: 5m, override: {within: replace}}"]);
+    assert!(engine.rules().rules()[0].condition.starts_with("within 5m\n"));
+    let replacement = "- {correlation: a, desc: d, output: o, priority: INFO, within: 1m, by: [],
+        steps: [{condition: evt.type = execve, count: 2}]}";
+    let (_, report) = load_with(&[&count, replacement], LoadOptions::default());
+    assert_eq!(Vec::from_iter(report.errors().map(|error| &error.message)), ["correlations cannot be chained"]);
+}
+
+#[test]
 fn files_are_recognised_in_any_style_and_with_mistakes() {
     let sigma = ["{title: a, detection: {s: 1}}", "  title: a\n  logsource: {product: linux}", "logsource: [\n"];
     assert_eq!(sigma.map(super::is_file), [true; 3]);

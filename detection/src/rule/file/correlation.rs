@@ -50,10 +50,11 @@ impl CorrelationItem {
     /// Replaces the keys that the item has, and checks that all fit together.
     pub(super) fn replace(&mut self, subject: &Subject<'_>, source: &str) -> Result<(), ItemError> {
         let (item, source) = (subject.node, EventSource::from_name(source));
-        if KEYS.iter().all(|key| item.get(key).is_none()) {
+        self.within = optional(item, "within").map_or(Ok(self.within), within)?;
+        // The time fits any steps, and a Sigma correlation gets its own only later.
+        if KEYS.iter().all(|key| *key == "within" || item.get(key).is_none()) {
             return Ok(());
         }
-        self.within = optional(item, "within").map_or(Ok(self.within), within)?;
         self.is_ordered = optional(item, "ordered").map_or(Ok(self.is_ordered), truth_of)?;
         self.by = optional(item, "by").map(|by| fields(by, source)).transpose()?.or(self.by.take());
         let nodes = optional(item, "steps").map(sequence_of).transpose()?;

@@ -183,7 +183,10 @@ impl MergedItems {
         for name in names.sequence().unwrap_or(std::slice::from_ref(names)) {
             let wrong = |message, hint| ItemError::invalid(name, message, hint);
             match self.sigma.documents.get(text_of(name)?).cloned() {
-                Some(Referred::Rule(index, category)) => rules.push((name, index, category)),
+                // A later file may have replaced the rule.
+                Some(Referred::Rule(index, category)) if self.rules[index].correlation.is_none() => {
+                    rules.push((name, index, category));
+                }
                 Some(Referred::Skipped(source)) => {
                     self.skip_sigma(&source);
                     return Ok((Vec::new(), generate));
@@ -192,7 +195,9 @@ impl MergedItems {
                     let error = wrong("this rule is not loaded", "its own message says why");
                     return Err(ItemError { code: Code::UnknownFilter, ..error });
                 }
-                Some(Referred::Correlation) => return Err(wrong("correlations cannot be chained", "name its rules")),
+                Some(Referred::Correlation | Referred::Rule(..)) => {
+                    return Err(wrong("correlations cannot be chained", "name its rules"));
+                }
                 Some(Referred::Ambiguous) => {
                     return Err(wrong("several Sigma rules have this name", "use an 'id' that only one has"));
                 }
