@@ -329,7 +329,9 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     agent.restart().unwrap();
     detect(&agent, "Newer", &scope);
     wait_for_state(&agent, "the last copy is active: failed to pull");
-    fleet.check("sleep 3; tiercelctl agents list", "degraded");
+    // If the first heartbeat preceded the failure, the cluster records the change only 10 s after that one.
+    let agents = || fleet.run("tiercelctl agents list");
+    assert!(wait_for("the cluster", LIMIT, || agents().contains("degraded").then_some(())).is_ok(), "{}", agents());
 
     let mut new = start_agent("second", Vec::new());
     wait_for_state(&new, "the built-in rules are active: failed to pull");
