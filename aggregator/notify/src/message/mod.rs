@@ -18,7 +18,9 @@ use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::escape_html;
 pub use template::AlertTemplate;
-pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, Warning, output_fields};
+#[cfg(feature = "smtp")]
+pub(crate) use template::Warning;
+pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, output_fields};
 
 /// Values above this length get a row of their own.
 const SHORT_CHARS_MAX: usize = 40;
