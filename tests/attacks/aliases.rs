@@ -1,8 +1,10 @@
 //! Reads of a sensitive file through other names trigger the rule too, because paths come from kernel objects.
 
+use std::process::Command;
+
 use tiercel_tests::attacks::{ALIASES, PRELUDE};
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
-use tiercel_tests::harness::{missing_kernel_support, official_rules, skip};
+use tiercel_tests::harness::{Scratch, missing_kernel_support, official_rules, skip};
 
 /// The official rule does not cover open_by_handle_at. Loaded last, this rule matches only if the official one does
 /// not.
@@ -46,4 +48,40 @@ fn reads_through_other_paths_are_reported() {
         missed.is_empty() && wrong.is_empty(),
         "not reported: {missed:?}, reported wrongly: {wrong:?}\n{alerts:#?}"
     );
+}
+
+/// Account tools replace `/etc/group` and `/etc/gshadow` several times, and so pass their inodes back and forth.
+#[test]
+fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
+    const TEST: &str = "inode-in-between";
+    if let Some(why) = missing_kernel_support() {
+        return skip(TEST, &why);
+    }
+    if !super::correlations::reuses_inodes(TEST) {
+        return;
+    }
+    // ext4 puts the directories in one with this attribute far apart, so that other tests do not take the inode.
+    let top = Scratch::new("inodes").unwrap();
+    let setup =
+        Command::new("sh").args(["-ec", "chattr +T .; mkdir own; : > own/secret"]).current_dir(top.path()).status();
+    assert!(setup.unwrap().success());
+    let (folder, secret) = (top.join("own"), top.join("own/secret"));
+    let rule = format!(
+        "- {{rule: Read, desc: d, condition: evt.is_open_read = true and fd.name = {}, output: '%fd.nameraw', priority: INFO}}",
+        secret.display()
+    );
+    let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
+    // `take FILE` creates files until one has the inode. The agent sees the events only afterwards.
+    let script = format!(
+        r#"cd {}; inode=$(stat -c %i secret); agent={}
+        take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}
+        kill -STOP $agent
+        rm secret; take other && cat other && rm other && sleep 0.1 && take secret && mv secret moved && cat moved && mv moved secret
+        kill -CONT $agent; sleep 1"#,
+        folder.display(),
+        test.agent.daemon().pid()
+    );
+    let alerts = test.run([("swap", &*script)]).unwrap();
+    let reads = alerts.iter().filter(|alert| alert["rule"] == "Read");
+    assert_eq!(Vec::from_iter(reads.map(|alert| &alert["output_fields"]["fd.nameraw"])), ["moved"]);
 }

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, alerts_of, rules_of};
@@ -74,12 +75,26 @@ fn delayed_event_keeps_its_place() {
 }
 
 /// ext4 gives the inode of a deleted file to the next new one.
+pub(crate) fn reuses_inodes(test: &str) -> bool {
+    let file_system = Command::new("stat").args(["-f", "-c", "%T"]).arg(std::env::temp_dir()).output().unwrap().stdout;
+    if !file_system.starts_with(b"ext") {
+        skip(test, "the temporary directory is not on ext4");
+    }
+    file_system.starts_with(b"ext")
+}
+
+/// `First` shows that an inode was reused.
 #[test]
 fn key_of_a_file_follows_a_rename_but_not_its_inode() {
-    let reused = "for i in {1..20}; do cp /usr/bin/true download; rm download; cp /usr/bin/true $i; ./$i; done";
+    if !reuses_inodes("file-key") {
+        return;
+    }
+    let reused = "for i in {1..50}; do
+        cp /usr/bin/true download; inode=$(stat -c %i download); rm download; cp /usr/bin/true $i; ./$i
+        [ $(stat -c %i $i) != $inode ] || { : > first; break; }; done";
     let steps = [("reused", reused), ("renamed", "cp /usr/bin/true download; mv download a; ./a")];
     let Some(alerts) = run("file-key", &steps) else { return };
-    assert_eq!([rules_of("reused", &alerts), rules_of("renamed", &alerts)], [vec![], vec!["Run"]]);
+    assert_eq!([rules_of("reused", &alerts), rules_of("renamed", &alerts)], [["First"], ["Run"]]);
 }
 
 #[test]

@@ -105,27 +105,35 @@ impl FileIdentities {
         let visible = (file.device, file.inode);
         let key = file.in_layer.filter(|_| !self.files.contains_key(&visible)).unwrap_or(visible);
         let may_be_link = file.links > 1 && !self.files.contains_key(&key);
-        if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns)) || self.is_outdated(key, file, host) {
+        if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns))
+            || self.is_outdated(key, file, now_ns, host)
+        {
             self.refresh(now_ns, host);
+            // A named file can have got the number since the event.
+            if self.is_outdated(key, file, now_ns, host) {
+                return &[];
+            }
         }
         let look_up = || host.resolve(&pids(), &file.path);
         let known = self.files.get(&key).filter(|known| !known.is_in_other_volume(file, look_up));
         known.map_or(&[], |known| known.names.as_slice())
     }
 
-    /// Returns whether the inode number now belongs to a new file. A file with several hard links is assumed to be the
-    /// known one, because an attacker could use a link to hide the access.
-    fn is_outdated(&mut self, key: (u64, u64), file: &FileObject, host: &mut dyn Host) -> bool {
+    /// Returns whether the inode number belonged to another file at the time of the event. A file with several hard links
+    /// is assumed to be the known one, because an attacker could use a link to hide the access.
+    fn is_outdated(&mut self, key: (u64, u64), file: &FileObject, now_ns: u64, host: &mut dyn Host) -> bool {
         let Some(known) = self.files.get_mut(&key) else { return false };
         let is_expected = known.names.contains(&file.path) || known.verified.contains(&file.path);
         if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
             return false;
         }
-        let is_same = host.named_files(&known.names).iter().any(|named| (named.device, named.inode) == key);
+        let timeouts = host.timeouts();
+        let is_same =
+            host.named_files(&known.names, Some(now_ns)).iter().any(|named| (named.device, named.inode) == key);
         if is_same {
             known.verified.push(file.path.clone());
         }
-        !is_same
+        !is_same && host.timeouts() == timeouts
     }
 
     fn is_older_than(&self, age_ns: u64, now_ns: u64) -> bool {
@@ -135,7 +143,7 @@ impl FileIdentities {
     fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) {
         self.refreshed_ns = Some(now_ns);
         let timeouts = host.timeouts();
-        let files = if self.paths.is_empty() { Vec::new() } else { host.named_files(&self.paths) };
+        let files = if self.paths.is_empty() { Vec::new() } else { host.named_files(&self.paths, None) };
         if host.timeouts() > timeouts {
             return;
         }

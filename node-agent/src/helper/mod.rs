@@ -11,6 +11,8 @@ mod pool;
 mod serve;
 mod worker;
 
+use std::time::SystemTime;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
@@ -22,7 +24,7 @@ pub use serve::{COMMAND, Role, serve};
 pub(crate) use worker::{Supervisor, Worker};
 
 /// Capture and enrichment both need the files that rules name.
-pub(crate) const NAMED_FILES: Lookup<(Vec<Text>, bool), Vec<NamedFile>> =
+pub(crate) const NAMED_FILES: Lookup<(Vec<Text>, bool, Option<SystemTime>), Vec<NamedFile>> =
     Lookup { name: "rule_paths", run: named_files };
 
 /// A function from a request `Q` to an answer `A` that a worker can run.

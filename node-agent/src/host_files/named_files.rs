@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -24,11 +25,12 @@ pub struct NamedFile {
 }
 
 /// Returns the files that currently exist at the paths, with the devices that records contain. With `with_volumes`, a file for
-/// which `stat` reports another device is followed by a copy with that one. It can block.
-pub(crate) fn named_files((paths, with_volumes): (Vec<Text>, bool)) -> Vec<NamedFile> {
+/// which `stat` reports another device is followed by a copy with that one. Files that were created after `until` are left
+/// out, if their file system knows that. It can block.
+pub(crate) fn named_files((paths, with_volumes, until): (Vec<Text>, bool, Option<SystemTime>)) -> Vec<NamedFile> {
     let mounts = Mounts::read();
     let mut files = Vec::new();
-    for (file, device) in paths.iter().filter_map(|path| named_file(path, &mounts)) {
+    for (file, device) in paths.iter().filter_map(|path| named_file(path, until, &mounts)) {
         let in_volume = (with_volumes && device != file.device).then(|| NamedFile { device, ..file.clone() });
         files.push(file);
         files.extend(in_volume);
@@ -40,9 +42,13 @@ pub(crate) fn named_files((paths, with_volumes): (Vec<Text>, bool)) -> Vec<Named
 ///
 /// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to different files in each
 /// process.
-fn named_file(path: &Text, mounts: &Mounts) -> Option<(NamedFile, u64)> {
+fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option<(NamedFile, u64)> {
     let canonical = resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;
     let metadata = fs::metadata(host_path(&canonical)).ok().filter(fs::Metadata::is_file)?;
+    // A time in the future says only that the clock was set back.
+    if until.zip(metadata.created().ok()).is_some_and(|(until, created)| until < created && created.elapsed().is_ok()) {
+        return None;
+    }
     let device = mounts.device_of(&canonical, metadata.dev());
     Some((NamedFile { path: path.clone(), device, inode: metadata.ino() }, metadata.dev()))
 }

@@ -136,7 +136,7 @@ impl FilterMaps {
         if self.paths.is_empty() {
             return BTreeSet::new();
         }
-        let found = NAMED_FILES.call(0, (self.paths.clone(), false));
+        let found = NAMED_FILES.call(0, (self.paths.clone(), false, None));
         let mut files =
             found.map_or_else(|| self.files.clone(), |found| found.iter().map(|it| (it.device, it.inode)).collect());
         files.extend(self.paths.iter().map(|path| path_identity(path)));

@@ -187,7 +187,8 @@ pub trait Host: Send + std::fmt::Debug {
 
     /// Returns the files behind the given paths; paths without a regular file are omitted.
     /// A file for which `stat` reports another device than records is followed by a copy with that one.
-    fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile>;
+    /// Files that were created after `until_ns`, a time since boot, are omitted too.
+    fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
     /// Returns the file at a path, with links resolved, as the first of these processes that is still running sees it.
     fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {

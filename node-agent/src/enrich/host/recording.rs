@@ -99,8 +99,8 @@ impl Host for HostRecorder {
         found
     }
 
-    fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
-        let found = self.host.named_files(paths);
+    fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
+        let found = self.host.named_files(paths, until_ns);
         self.answers.add(Answer::NamedFiles(found.clone()));
         found
     }
@@ -168,7 +168,7 @@ impl Host for HostRecording {
         self.resolved.get_mut(path)?.pop_front()?
     }
 
-    fn named_files(&mut self, _paths: &[Text]) -> Vec<NamedFile> {
+    fn named_files(&mut self, _paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.named_files.pop_front().unwrap_or_default()
     }
 

@@ -8,6 +8,7 @@ pub(super) mod scan;
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -172,8 +173,10 @@ impl Host for LinuxHost {
         self.runtimes.as_mut().map(Lookups::updates).unwrap_or_default()
     }
 
-    fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
-        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true)).unwrap_or_default()
+    fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
+        let age = until_ns.map(|until_ns| Duration::from_nanos(boot_ns().saturating_sub(until_ns)));
+        let until = age.and_then(|age| SystemTime::now().checked_sub(age));
+        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true, until)).unwrap_or_default()
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
@@ -222,7 +225,7 @@ mod tests {
         let texts = |paths: &[&Path]| paths.iter().map(|path| Text::from(path.to_str().unwrap())).collect::<Vec<_>>();
         let paths =
             texts(&[&file, directory.path(), Path::new("/dev/null"), Path::new("/proc/self/stat"), Path::new("/x/y")]);
-        let found = LinuxHost::new().named_files(&paths);
+        let found = LinuxHost::new().named_files(&paths, None);
         let inode = fs::metadata(&file).unwrap().ino();
         assert!(!found.is_empty() && found.iter().all(|named| (&named.path, named.inode) == (&paths[0], inode)));
     }

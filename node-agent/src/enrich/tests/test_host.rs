@@ -84,7 +84,7 @@ impl Host for TestHost {
         self.edit(|data| std::mem::take(&mut data.updates))
     }
 
-    fn named_files(&mut self, paths: &[Text]) -> Vec<NamedFile> {
+    fn named_files(&mut self, paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.edit(|data| {
             data.queries.push("files".to_owned());
             data.files.iter().filter(|file| paths.contains(&file.path)).cloned().collect()
