@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use rustc_hash::FxHashSet;
 
+use super::patterns::Pattern;
 use super::patterns::glob::Glob;
 use super::patterns::path_prefix::PrefixSet;
 use super::syntax::ast::Operator;
@@ -141,17 +142,6 @@ impl FromIterator<Box<[u8]>> for TextSet {
     }
 }
 
-/// A text that a matching value must equal, begin with or contain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Pattern<'a> {
-    /// The value equals this text.
-    Exact(&'a [u8]),
-    /// The value begins with this text.
-    Prefix(&'a [u8]),
-    /// The value contains this text.
-    Within(&'a [u8]),
-}
-
 impl Comparison {
     /// Adds patterns of which every matching value has at least one; returns `None` if there are none.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
@@ -165,6 +155,10 @@ impl Comparison {
             TextTest::Contains(finder) if !finder.needle().is_empty() => {
                 patterns.push(Pattern::Within(finder.needle()))
             }
+            TextTest::Glob(glob) => patterns.push(glob.pattern()?),
+            TextTest::PathMatch(paths) => patterns.extend(
+                paths.last_components().filter(|it| it.len() <= COPIED_ITEMS_MAX)?.into_iter().map(Pattern::Within),
+            ),
             _ => return None,
         }
         Some(())

@@ -1,6 +1,7 @@
 //! Compiled tests of a value.
 
-use super::compare::{Comparison, Pattern, compare_values};
+use super::compare::{Comparison, compare_values};
+use super::patterns::Pattern;
 use super::syntax::ast::{Modifier, Operator};
 use super::transform::Source;
 use crate::field::{FieldRef, Fields, Value};

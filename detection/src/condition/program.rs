@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use super::compare::Pattern;
 use super::cost::{Cost, conjunction};
+use super::patterns::Pattern;
 use super::plan::{Plan, TestId};
 use super::transform::Source;
 use crate::field::Fields;

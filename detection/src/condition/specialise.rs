@@ -14,22 +14,15 @@ use super::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, Fields, Value};
 
-/// The events in which a field has a certain value. Its tests become constants, like those of the event type.
+/// The events in which some fields have certain values. Their tests become constants, like those of the event type. Each field
+/// must have at most one value, which is the same for all names of a file.
 #[derive(Debug)]
-pub(crate) struct Case {
-    field: FieldRef,
-    value: Value<'static>,
-}
+pub(crate) struct Case(pub(crate) &'static [(FieldId, Value<'static>)]);
 
 impl Case {
-    /// The field must have at most one value, which is the same for all names of a file.
-    pub(crate) const fn new(id: FieldId, value: Value<'static>) -> Self {
-        Self { field: FieldRef { id, argument: Argument::None }, value }
-    }
-
     /// Returns whether the event belongs to the case.
     pub(crate) fn applies_to<F: Fields>(&self, fields: &F) -> bool {
-        fields.any_value(&self.field, |value| *value == self.value)
+        self.0.iter().all(|(id, wanted)| fields.any_value(&FieldRef::plain(*id), |value| value == wanted))
     }
 }
 
@@ -230,10 +223,11 @@ impl Compiler {
         {
             return if predicate.holds(&OnlyKind(kind)) { Link::ALWAYS } else { Link::NEVER };
         }
-        if let Some(case) = self.case
-            && predicate.single_field() == Some(&case.field)
+        if let Some(Case(values)) = self.case
+            && let Some((_, value)) =
+                values.iter().find(|(id, _)| predicate.single_field() == Some(&FieldRef::plain(*id)))
         {
-            return if predicate.holds_for(&case.value) { Link::ALWAYS } else { Link::NEVER };
+            return if predicate.holds_for(value) { Link::ALWAYS } else { Link::NEVER };
         }
         if let Some(link) = self.known_tests[id.index()] {
             return link;

@@ -75,7 +75,10 @@ impl Transform {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
             Function::ToLower => match argument(0)? {
-                Value::Text(text) if !text.bytes().any(|byte| byte.is_ascii_uppercase()) => Some(Value::Text(text)),
+                // Unlike `any`, this loop is vectorized.
+                Value::Text(text) if !text.bytes().fold(false, |any, byte| any | byte.is_ascii_uppercase()) => {
+                    Some(Value::Text(text))
+                }
                 value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => map(&value, <[u8]>::to_ascii_lowercase),
                 Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) | Value::Bool(_) | Value::Address(_) => None,
             },

@@ -10,9 +10,11 @@ use crate::event::{EventKind, KindSet, kinds};
 use crate::field::{FieldId, Fields, Value};
 use crate::rule::{Rule, RuleSet};
 
-/// Most events are opens that fail or only read, and most rules about opens cannot match them.
-static OPEN_CASES: [Case; 2] =
-    [Case::new(FieldId::FdNum, Value::Signed(-1)), Case::new(FieldId::EvtIsOpenWrite, Value::Bool(false))];
+/// Most events are opens that only read or fail, and most rules about opens cannot match them. The first case that applies is used.
+static OPEN_CASES: [Case; 3] = [Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]), Case(&[NO_WRITE]), Case(&[NO_DESCRIPTOR])];
+const NO_DESCRIPTOR: (FieldId, Value<'static>) = (FieldId::FdNum, Value::Signed(-1));
+const NO_WRITE: (FieldId, Value<'static>) = (FieldId::EvtIsOpenWrite, Value::Bool(false));
+const FAILED: (FieldId, Value<'static>) = (FieldId::EvtFailed, Value::Bool(true));
 
 /// The enabled rules of a rule set, prepared for every kind of event.
 #[derive(Debug, Clone)]

@@ -1,5 +1,7 @@
 //! Shell patterns with the semantics of `fnmatch` without flags: `*` and `?` also match slashes and leading dots.
 
+use super::Pattern;
+
 /// A compiled pattern.
 #[derive(Debug, Clone)]
 pub(crate) struct Glob {
@@ -66,11 +68,26 @@ impl Glob {
         }
     }
 
+    /// Returns a constant that every matching text has: the beginning if it is more than a slash, or else the longest one.
+    pub(crate) fn pattern(&self) -> Option<Pattern<'_>> {
+        match &self.shape {
+            Shape::Exact(text) => Some(Pattern::Exact(text)),
+            Shape::Pieces { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
+            Shape::Pieces { middle, last, .. } => {
+                let longest = middle.iter().map(|text| text.needle()).chain([&last[..]]).max_by_key(|text| text.len());
+                longest.filter(|text| !text.is_empty()).map(Pattern::Within)
+            }
+            Shape::General(_) => None,
+        }
+    }
+
     pub(crate) fn is_match(&self, text: &[u8]) -> bool {
         match &self.shape {
             Shape::Exact(bytes) => text == bytes,
             Shape::Pieces { first, middle, last } => {
-                let inner = text.strip_prefix(&**first).and_then(|rest| rest.strip_suffix(&**last));
+                // With AVX-512, `memcmp` takes many times as long for the dangling pointer of an empty text.
+                let rest = if first.is_empty() { Some(text) } else { text.strip_prefix(&**first) };
+                let inner = if last.is_empty() { rest } else { rest.and_then(|rest| rest.strip_suffix(&**last)) };
                 inner.is_some_and(|inner| in_order(middle, inner))
             }
             Shape::General(tokens) => general(tokens, text, self.fold_case),

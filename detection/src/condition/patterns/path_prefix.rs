@@ -42,6 +42,15 @@ impl PrefixSet {
         found
     }
 
+    /// Returns texts of which a matching path contains one: the last component of each listed path. `None` if one of these is
+    /// a pattern, or the root.
+    pub(crate) fn last_components(&self) -> Option<Vec<&[u8]>> {
+        let is_end = |child: &usize| self.nodes[*child].is_end;
+        let ends_with_pattern = self.nodes.iter().flat_map(|node| &node.patterns).any(|(.., child)| is_end(child));
+        let last = self.nodes.iter().flat_map(|node| &node.exact).filter(|(_, child)| is_end(child));
+        (!is_end(&0) && !ends_with_pattern).then(|| last.map(|(text, _)| &**text).collect())
+    }
+
     fn add(&mut self, path: &str) {
         let mut at = 0;
         for component in path.split('/').filter(|component| !component.is_empty()) {

@@ -93,6 +93,7 @@ impl<'a> EventView<'a> {
             FieldId::FdDirectory => Value::text(descriptor::directory(*self)?),
             FieldId::FdTypechar => Value::text(descriptor::type_character(*self)?),
             FieldId::FdNum => Value::Signed(descriptor::number(self.event.fd.as_ref()?)),
+            FieldId::EvtFailed => Value::Bool(self.event.result? < 0),
             FieldId::EvtIsOpenRead => Value::Bool(generic::open_flags(*self)? & READ != 0),
             FieldId::EvtIsOpenWrite => Value::Bool(generic::open_flags(*self)? & WRITE != 0),
             _ => return None,
