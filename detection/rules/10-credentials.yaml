@@ -218,3 +218,29 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: coredns, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/ca.crt, proc.name: cat, container.id: 0123456789ab}
+
+- macro: allowed_input_reader
+  condition: (never_true)
+
+- rule: Keyboard, screen or microphone read by unexpected program
+  desc: >
+    A script, a copying tool, a service account or a program outside the system directories opened the device of a keyboard,
+    of the screen or of a microphone. It can record what people type, see and say at this machine.
+    False positives: kiosks, and programs that remap keys. Add them to allowed_input_reader.
+    What to do: end the process, find what it has written or sent, and change the passwords that were typed since it started.
+  condition: >
+    file_opened_to_read
+    and (fd.name startswith /dev/input/event or fd.name startswith /dev/vcs or fd.name startswith /dev/fb or fd.name glob '/dev/snd/pcmC*c')
+    and (is_shell or is_interpreter or proc.name in (offline_programs) or is_service_account or not run_from_system_directory)
+    and not is_container_runtime
+    and not allowed_input_reader
+  output: Keyboard, screen or microphone read by unexpected program | device=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1056.001, T1113, T1123]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/input/event0, proc.name: python3, proc.exepath: /usr/bin/python3.11}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/snd/pcmC0D0c, proc.name: x, proc.exepath: /tmp/x}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/input/event0, proc.name: Xorg, proc.exepath: /usr/lib/xorg/Xorg}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/snd/pcmC0D0p, proc.name: x, proc.exepath: /tmp/x}

@@ -11,6 +11,11 @@ const INTRODUCTION: &str = "# Coverage of ATT&CK
 The techniques of [MITRE ATT&CK](https://attack.mitre.org) that the default rules and *correlations* are tagged with. A tag means that
 one way to use the technique is detected, not all of them. This page is generated from the rules.
 
+Of the techniques that two of SigmaHQ, Elastic and Falco cover for Linux, these have no default rule. System calls do not show the
+clipboard (T1115), names in DNS answers (T1568), or whether a login from outside is legitimate (T1133). They show what follows an exploit,
+but not the exploit (T1203, T1212). Nothing in them separates the use of a system's API (T1106), a script that collects files (T1119) or a tool
+for remote support (T1219) from ordinary work.
+
 | technique | rules |
 |---|---|
 ";

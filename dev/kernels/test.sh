@@ -14,7 +14,7 @@ readonly arch=${ARCH:-amd64}
 readonly work=$PWD/target/kernels/$arch
 readonly memory_mib=3072
 # Programs that the tests execute.
-readonly guest_packages=busybox-static,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
+readonly guest_packages=busybox-static,curl,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
 readonly tools=$PWD/.tools
 PATH=$PATH:$tools/qemu
 # Time limit of a virtual machine.
