@@ -1,7 +1,7 @@
 //! Measures the evaluation of real events on one core, by the number of rules, the stages from record to alert, and
 //! the replay of capture files.
 //!
-//! `cargo bench -p tiercel-agent --bench evaluation`. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and generated
+//! `cargo bench -p tiercel-agent --bench evaluation`; with `additions`, only the cost of correlations and Sigma rules. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and generated
 //! ones up to the number in the row. Events: the capture file in `TIERCEL_BENCH_RECORDING`, a new capture file (as root), or
 //! that of the demo; and the capture files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several
 //! rounds. Except for replays they are CPU times, which other programs hardly affect.
@@ -30,6 +30,7 @@ use tiercel_agent::input::Input;
 use tiercel_agent::recording::Recorder;
 use tiercel_agent::replay::replay;
 use tiercel_agent::rules::{self, LoadedRules};
+use tiercel_detection::rule::{Rule, Selector, Switch};
 use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 use tiercel_scap::CaptureState;
 use tiercel_scap::file::Reader;
@@ -45,6 +46,13 @@ const ROUNDS: u32 = 5;
 
 /// Rounds with one and two threads. There are more of them, so that in one round no other program uses the cores.
 const SCALING_ROUNDS: u32 = 7;
+
+/// Rounds for the cost of correlations and Sigma rules, which is a few percent.
+const ADDITIONS_ROUNDS: u32 = 21;
+
+/// These rules of SigmaHQ match each round of the workload. Their alerts cost more than the evaluation of all others.
+const SIGMA_MATCHES: [&str; 3] =
+    ["Chmod Targeting Sensitive Directories", "File Deletion", "Local System Accounts Discovery - Linux"];
 
 /// Recorded events in the measurement of the rules alone.
 const EVALUATED_MAX: usize = 50_000;
@@ -82,6 +90,12 @@ fn main() -> ExitCode {
 fn run() -> anyhow::Result<()> {
     let folder = tempfile::tempdir().context("failed to make a directory")?;
     let recording = find_recording(folder.path())?;
+    if let Some(recording) = &recording {
+        additions(recording)?;
+    }
+    if env::args().any(|argument| argument == "additions") {
+        return Ok(());
+    }
     let sets = rule_sets()?;
     let mut sources = Vec::new();
     match &recording {
@@ -176,24 +190,77 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     );
 }
 
-/// Measures decoding and detection separately, batch by batch as in the agent.
-fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
-    let mut rounds = Vec::new();
-    let mut events = 0.0;
-    for _ in 0..ROUNDS {
-        let Input { mut source, enricher, context, .. } = Input::recording(recording)?;
-        let mut detector = Detector::new(enricher, set.clone(), context);
-        let [mut decode, mut detect] = [Spent::default(); 2];
-        let mut batch = Vec::new();
-        while decode.on(|| source.next_batch(&mut batch))?.events > 0 {
-            detect.on(|| detector.handle(&batch));
-            decode.on(|| batch.clear());
+/// Measures what the default correlations and SigmaHQ's rules cost. All sets take turns in each round, and a ratio is the median
+/// of those of the rounds, so that a change of the machine's speed affects all alike.
+fn additions(recording: &Path) -> anyhow::Result<()> {
+    let sigma = rules::read_with_sigma(&[data_folder().join("correlation/sigmahq")]);
+    let (Some(official), Ok(sigma)) = (workload::official(workload::ALL), sigma) else {
+        tiercel_skip::skip("correlations and Sigma rules: no rules in TIERCEL_COMPAT_DIR");
+        return Ok(());
+    };
+    let default = rules::builtin::files();
+    let defaults = prepare(&default)?.set;
+    println!(
+        "\n{:<36} {:>6} {:>12} {:>16} {:>16}",
+        "recorded, 1 core", "rules", "events/s", "speed: evaluate", "whole replay"
+    );
+    for (base, official) in [("official", &official[..]), ("default", &[])] {
+        let mut rows = Vec::new();
+        for (name, has_correlations, sigma, muted) in [
+            ("", false, &[][..], &[][..]),
+            (" + correlations", true, &[], &[]),
+            (" + Sigma", false, &sigma, &SIGMA_MATCHES),
+            (" + both", true, &sigma, &SIGMA_MATCHES),
+            (" + both, with alerts", true, &sigma, &[]),
+        ] {
+            let is_unwanted =
+                |rule: &&Rule| if rule.correlation.is_some() { !has_correlations } else { !official.is_empty() };
+            let unwanted =
+                defaults.rules().iter().filter(is_unwanted).map(|rule| &*rule.name).chain(muted.iter().copied());
+            let switches =
+                unwanted.map(|name| Switch { selector: Selector::Name(name.to_owned()), enabled: false }).collect();
+            let files = [&default[..], official, sigma].concat();
+            let (set, report) = RuleSet::load(&files, &LoadOptions { switches, ..LoadOptions::default() });
+            anyhow::ensure!(report.is_ok(), "invalid rules:\n{report}");
+            rows.push((format!("{base}{name}"), Rules { enabled: report.rules_enabled, set }));
         }
-        events = detector.counters().received as f64;
-        rounds.push([decode, detect]);
+        let round = |_| rows.iter().map(|(_, rules)| replay_stages(recording, &rules.set)).collect();
+        let rounds: Vec<Vec<_>> = (0..ADDITIONS_ROUNDS).map(round).collect::<anyhow::Result<_>>()?;
+        for (row, (name, Rules { enabled, .. })) in rows.iter().enumerate() {
+            let [evaluate, whole] = [1, 0].map(|first_stage| {
+                let time =
+                    |(stages, _): &([Spent; 2], f64)| stages[first_stage..].iter().map(|it| it.time).sum::<Duration>();
+                let mut ratios: Vec<_> =
+                    rounds.iter().map(|it| time(&it[0]).div_duration_f64(time(&it[row]))).collect();
+                ratios.sort_by(f64::total_cmp);
+                ratios[ratios.len() / 2]
+            });
+            let rate = rounds.iter().map(|it| it[row].1 / it[row].0[1].time.as_secs_f64()).fold(0.0, f64::max);
+            println!("{name:<36} {enabled:>6} {rate:>12.0} {evaluate:>16.3} {whole:>16.3}");
+        }
     }
+    Ok(())
+}
+
+/// Replays batch by batch, as in the agent. Returns the cost of decoding and of detection, and the number of events.
+fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2], f64)> {
+    let Input { mut source, enricher, context, .. } = Input::recording(recording)?;
+    let mut detector = Detector::new(enricher, set.clone(), context);
+    let [mut decode, mut detect] = [Spent::default(); 2];
+    let mut batch = Vec::new();
+    while decode.on(|| source.next_batch(&mut batch))?.events > 0 {
+        detect.on(|| detector.handle(&batch));
+        decode.on(|| batch.clear());
+    }
+    Ok(([decode, detect], detector.counters().received as f64))
+}
+
+/// Measures decoding and detection separately.
+fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
+    let rounds = (0..ROUNDS).map(|_| replay_stages(recording, set)).collect::<anyhow::Result<Vec<_>>>()?;
+    let events = rounds[0].1;
     for (stage, name) in ["read and decode", &format!("enrich and evaluate, {enabled} rules")].iter().enumerate() {
-        let best = rounds.iter().map(|round| round[stage]).min_by_key(|spent| spent.time).unwrap_or_default();
+        let best = rounds.iter().map(|(round, _)| round[stage]).min_by_key(|spent| spent.time).unwrap_or_default();
         let ns = best.time.as_nanos() as f64 / events;
         println!("{name:<36} {:>12.0} {ns:>10.0} {:>13.1}", 1e9 / ns, best.allocations as f64 / events);
     }
