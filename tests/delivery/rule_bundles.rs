@@ -189,6 +189,28 @@ fn only_valid_changes_become_versions() {
     fleet.check("tiercelctl cluster audit", "withdraw rule bundle");
 }
 
+#[test]
+fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip("bundle_brings_correlations_and_sigma_rules_from_subdirectories", &reason);
+    }
+    let _lock = KernelLock::take().unwrap();
+    let scope = Scope::create("sigma").unwrap();
+    let fleet = Fleet::start("sigma", 1);
+    let agent = fleet.agent("web", 0, json!({}), &scope);
+    let files = r#"mkdir -p rules/linux/a; echo 'title: no rule' > rules/linux/mkdocs.yml
+        echo '{title: Sigma, author: Ann, level: high, logsource: {product: linux, category: process_creation},
+          detection: {s: {CommandLine: env Sigma}, condition: s}}' > rules/linux/a/sigma.yml
+        echo '- {correlation: Twice, desc: d, output: o, priority: INFO, within: 1m, by: [],
+          steps: [{condition: evt.type = execve and proc.args = Twice, count: 2}]}' > rules/twice.yaml"#;
+    fleet.check(&format!("{files}; tiercel-agent rules check rules"), "ok, 2 rules");
+    fleet.check("tiercelctl rules push rules", "pushed version 1");
+    ["Sigma", "Twice"].into_iter().for_each(|rule| detect(&agent, rule, &scope));
+    let alerts = || fleet.run("tiercelctl alerts list -o json");
+    let has_author = || alerts().contains("author=Ann").then_some(());
+    assert!(wait_for("the alert in the cluster", LIMIT, has_author).is_ok(), "{}", alerts());
+}
+
 /// Uploads `$file` to `$repository` as falcoctl does, with the header `$login`.
 const UPLOAD: &str = r#"
 send() { curl -fsS --noproxy '*' -H "Authorization: $login" "$@"; }

@@ -78,11 +78,5 @@ impl Correlation {
     }
 }
 
-/// Splits `step2.proc.name` into the index of the step, 1, and `proc.name`.
-pub(crate) fn split_step(name: &str) -> Option<(usize, &str)> {
-    let (number, field) = name.strip_prefix("step")?.split_once('.')?;
-    Some((number.parse::<usize>().ok()?.checked_sub(1)?, field))
-}
-
 #[cfg(test)]
 mod tests;

@@ -46,7 +46,7 @@ fn pod() -> AuditEvent {
 #[test]
 fn audit_events_are_evaluated_only_against_rules_of_their_source() {
     let mut alerts = Vec::new();
-    engine(Matching::First).evaluate_audit_event(&pod(), &mut alerts);
+    engine(Matching::First).evaluate_audit_event(&pod(), pod().time, &mut alerts);
     let [alert] = alerts.as_slice() else { panic!("{alerts:?}") };
     assert_eq!(&*alert.output, "00:00:01.000000000: Warning pod=web images=(nginx) missing=<NA>");
     assert_eq!((&*alert.source, &*alert.hostname), ("k8s_audit", "vm"));
@@ -57,7 +57,7 @@ fn audit_events_are_evaluated_only_against_rules_of_their_source() {
 #[test]
 fn all_matching_rules_of_the_source_cause_alerts() {
     let mut alerts = Vec::new();
-    engine(Matching::All).evaluate_audit_event(&pod(), &mut alerts);
+    engine(Matching::All).evaluate_audit_event(&pod(), pod().time, &mut alerts);
     let rules: Vec<_> = alerts.iter().map(|alert| &*alert.rule).collect();
     assert_eq!(rules, ["Privileged pod", "Any request"]);
 }
@@ -69,4 +69,23 @@ fn field_map_with_audit_fields_is_an_audit_event() {
     engine(Matching::All).evaluate_fields(&fields, &mut alerts);
     let outputs: Vec<_> = alerts.iter().map(|alert| &*alert.output).collect();
     assert_eq!(outputs, ["00:00:00.000000000: Informational verb=get"]);
+}
+
+#[test]
+fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
+    const SECOND: u64 = 1_000_000_000;
+    let text = "- {correlation: c, desc: d, output: o, priority: INFO, source: k8s_audit, within: 10s, by: [],
+        steps: [{condition: ka.verb = create, count: 2}]}";
+    let (rules, _) = RuleSet::load(&[RuleFile { name: "c.yaml".into(), text: text.into() }], &LoadOptions::default());
+    let mut engine = Engine::new(rules, context());
+    let alerts = [(1_000_000, 0), (20, 20), (40, 40), (41, 41)].map(|(time, now)| {
+        let mut alerts = Vec::new();
+        engine.evaluate_audit_event(
+            &AuditEvent { time: Timestamp(time * SECOND), ..pod() },
+            Timestamp(now * SECOND),
+            &mut alerts,
+        );
+        alerts.len()
+    });
+    assert_eq!(alerts, [0, 0, 0, 1]);
 }

@@ -4,7 +4,7 @@ mod correlate;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, FieldValue, Text};
+use tiercel_alert::{Alert, FieldValue, Text, Timestamp};
 
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{Correlator, Hit};
@@ -34,7 +34,7 @@ pub struct RuleCounter {
 #[derive(Debug)]
 pub struct Engine {
     rules: Arc<RuleSet>,
-    context: OutputContext,
+    context: Arc<OutputContext>,
     rules_by_event: RulesByEvent,
     counters: Vec<RuleCounter>,
     correlator: Correlator,
@@ -62,7 +62,7 @@ impl Engine {
         let rules_by_event = with_deep_stack(|| RulesByEvent::new(&rules, true));
         let counters = vec![RuleCounter::default(); rules.rules().len()];
         let scratch = Scratch::default();
-        let context = OutputContext { static_fields: rules.static_fields(), ..context };
+        let context = Arc::new(OutputContext { static_fields: rules.static_fields(), ..context });
         let (correlator, rules) = (correlate::correlator(&rules, |_| true), Arc::new(rules));
         Self {
             rules,
@@ -82,7 +82,7 @@ impl Engine {
     pub fn fork(&self) -> Self {
         Self {
             rules: Arc::clone(&self.rules),
-            context: self.context.clone(),
+            context: Arc::clone(&self.context),
             rules_by_event: self.rules_by_event.clone(),
             counters: vec![RuleCounter::default(); self.counters.len()],
             correlator: correlate::correlator(&self.rules, |_| true),
@@ -127,22 +127,25 @@ impl Engine {
         &scratch.hits
     }
 
-    /// Evaluates the next Kubernetes audit event and appends the alerts.
-    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, alerts: &mut Vec<Alert>) {
-        let context = self.context.clone();
-        self.evaluate_as(EventSource::KubernetesAudit, &AuditEventView::new(event, &context), alerts);
+    /// Evaluates the next Kubernetes audit event and appends the alerts. For correlations, its time is at most `now`: one
+    /// event from the future would stop their clock.
+    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, now: Timestamp, alerts: &mut Vec<Alert>) {
+        self.correlator.advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
+        let context = Arc::clone(&self.context);
+        self.evaluate_in_order(&AuditEventView::new(event, &context), alerts);
     }
 
     /// Evaluates the next field map and appends the alerts.
     pub fn evaluate_fields(&mut self, fields: &FieldMap, alerts: &mut Vec<Alert>) {
         let is_audit = fields.kind() == Some(EventSource::audit_kind());
-        self.evaluate_as(if is_audit { EventSource::KubernetesAudit } else { EventSource::Syscall }, fields, alerts);
+        let source = if is_audit { EventSource::KubernetesAudit } else { EventSource::Syscall };
+        self.correlator.advance(source, fields.time().0);
+        self.evaluate_in_order(fields, alerts);
     }
 
-    fn evaluate_as<F: Fields>(&mut self, source: EventSource, fields: &F, alerts: &mut Vec<Alert>) {
+    fn evaluate_in_order<F: Fields>(&mut self, fields: &F, alerts: &mut Vec<Alert>) {
         let Self { rules, context, rules_by_event, counters, correlator, scratch, .. } = self;
         Round::new(rules, context, rules_by_event, counters, scratch, fields).evaluate(fields, 0, alerts);
-        correlator.advance(source, fields.time().0);
         let names = std::slice::from_ref(fields);
         let found = correlator.correlate(&scratch.hits, names);
         alerts.extend(correlate::alerts(found, names, rules, context, counters));

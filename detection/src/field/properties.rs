@@ -32,11 +32,15 @@ pub const PROPERTIES: [Property; 12] = [
 
 /// Returns whether alerts of agents can have a field with this name.
 pub(crate) fn is_known(name: &str) -> bool {
-    let of_step =
-        name.strip_prefix("step").and_then(|rest| rest.strip_prefix(|it: char| it.is_ascii_digit())?.strip_prefix('.'));
-    let name = of_step.unwrap_or(name);
+    let name = split_step(name).map_or(name, |(_, field)| field);
     let is_added = ["correlation.", "sigma."].iter().any(|prefix| name.starts_with(prefix));
     is_property(name) || is_added || !matches!(FieldRef::find(name, None), Err(FieldError::Unknown(_)))
+}
+
+/// Splits `step2.proc.name` into the index of the step, 1, and `proc.name`.
+pub(crate) fn split_step(name: &str) -> Option<(usize, &str)> {
+    let (number, field) = name.strip_prefix("step")?.split_once('.')?;
+    Some((number.parse::<usize>().ok()?.checked_sub(1)?, field))
 }
 
 pub fn is_property(name: &str) -> bool {

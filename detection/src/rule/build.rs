@@ -21,8 +21,9 @@ use crate::condition::{
     COPIED_ITEMS_MAX, CompileError, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
     reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
-use crate::correlation::{self, Correlation, Step, split_step};
+use crate::correlation::{self, Correlation, Step};
 use crate::event::{EventSource, KindSet};
+use crate::field::properties::split_step;
 use crate::field::{Argument, FieldError, FieldFlags, FieldId, FieldRef, longest_prefix};
 use crate::output::Format;
 use crate::sigma;

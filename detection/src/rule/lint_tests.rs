@@ -3,6 +3,9 @@
 use super::*;
 use crate::test_data::directory;
 
+const UNFILTERED: &str =
+    "1:9 LINT_UNFILTERED every open for reading is passed to the agent, which slows down all programs";
+
 fn lints(yaml: &str) -> String {
     let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
     let (_, report) = RuleSet::load(&files, &LoadOptions::default());
@@ -12,8 +15,7 @@ fn lints(yaml: &str) -> String {
         let position = &lint.locations.last().expect("every lint has a position").position;
         format!("{}:{} {} {}", position.line, position.column, lint.code.name(), lint.message)
     };
-    // Most of these rules test all opens. The tests of correlations and of the official rules cover that lint.
-    lints.iter().filter(|lint| lint.code != Code::LintUnfiltered).map(line).collect::<Vec<_>>().join("\n")
+    lints.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 #[track_caller]
@@ -44,15 +46,27 @@ fn shadowed_rule_is_reported() {
 }
 
 #[test]
+fn rule_that_needs_every_open_is_reported() {
+    check(&rule("r", "evt.type = openat and proc.name = cat"), UNFILTERED);
+    check(&rule("r", "evt.type = openat and proc.name = cat and fd.name = /x"), "");
+}
+
+#[test]
 fn rule_with_file_name_is_not_shadowed_by_one_without() {
-    let wide = rule("wide", "evt.type = openat and proc.name = cat");
-    check(&format!("{wide}{}", rule("narrow", "evt.type = openat and proc.name = cat and fd.name = /x")), "");
+    let wide = rule("wide", "evt.type = openat and evt.is_open_write = true and proc.name = cat");
+    check(
+        &format!(
+            "{wide}{}",
+            rule("narrow", "evt.type = openat and evt.is_open_write = true and proc.name = cat and fd.name = /x")
+        ),
+        "",
+    );
 }
 
 #[test]
 fn conditions_that_always_or_never_match_are_reported() {
     check(
-        &rule("r", "evt.type = openat and proc.name = cat and proc.name in (dog, cow)"),
+        &rule("r", "evt.type = fchmod and proc.name = cat and proc.name in (dog, cow)"),
         "3:56 LINT_NEVER_TRUE the rule never matches: 'proc.name = cat' and 'proc.name in (dog, cow)' exclude each other",
     );
     check(
@@ -68,8 +82,11 @@ fn conditions_that_always_or_never_match_are_reported() {
         &rule("r", "evt.type = open and user.uid = 0 and not user.uid = 0"),
         "1:9 LINT_NEVER_TRUE the rule never matches",
     );
-    check(&rule("r", "proc.name = cat or not proc.name = cat"), "1:9 LINT_ALWAYS_TRUE the rule matches every event");
-    check(&rule("r", "evt.type = open and (evt.num = 0)"), "");
+    check(
+        &rule("r", "proc.name = cat or not proc.name = cat"),
+        &format!("1:9 LINT_ALWAYS_TRUE the rule matches every event\n{UNFILTERED}"),
+    );
+    check(&rule("r", "evt.type = dup and (evt.num = 0)"), "");
     check(&rule("r", "evt.type = execve and proc.aname = sh and proc.aname = nginx"), "");
     check(&rule("r", "evt.type = execve and proc.name = cat and proc.pname = dog"), "");
 }
@@ -78,7 +95,7 @@ fn conditions_that_always_or_never_match_are_reported() {
 fn exception_that_never_matches_is_reported() {
     let yaml = format!(
         "{}  exceptions:\n    - name: editors\n      fields: [proc.name, fd.name]\n      comps: [=, startswith]\n      values:\n        - [vim, /tmp]\n        - [cat, /etc]\n    - name: parents\n      fields: proc.pname\n      values: [cron]\n",
-        rule("r", "evt.type = openat and proc.name = cat")
+        rule("r", "evt.type = fchmod and proc.name = cat")
     );
     check(
         &yaml,
@@ -88,10 +105,12 @@ fn exception_that_never_matches_is_reported() {
 
 #[test]
 fn appended_or_and_impossible_event_type_are_reported() {
-    let first = rule("r", "evt.type = openat and proc.name = cat");
+    let first = rule("r", "evt.type = fchmod and proc.name = cat");
     check(
         &format!("{first}- rule: r\n  condition: or proc.name = dog\n  override: {{condition: append}}\n"),
-        "7:14 LINT_APPEND_OR the appended condition begins with 'or': the rule matches even if the original condition does not",
+        &format!(
+            "7:14 LINT_APPEND_OR the appended condition begins with 'or': the rule matches even if the original condition does not\n{UNFILTERED}"
+        ),
     );
     check(&format!("{first}- rule: r\n  condition: and fd.name = /x\n  override: {{condition: append}}\n"), "");
     check(

@@ -7,7 +7,7 @@ mod value;
 pub(crate) use detection::translate;
 pub(crate) use field::{Category, key_field};
 use tiercel_alert::Priority;
-use tiercel_config::yaml::{self, Node};
+use tiercel_config::yaml::Node;
 
 /// The names of Sigma's levels, from the lowest.
 pub const LEVELS: [(&str, Priority); 5] = [
@@ -24,9 +24,6 @@ pub const DEFAULT_LEVEL: Priority = Priority::Warning;
 /// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the author.
 pub(crate) const AUTHOR: &str = "sigma.author";
 pub(crate) const ID: &str = "sigma.id";
-
-/// A document of a Sigma file has one of these keys.
-const KINDS: [&str; 4] = ["detection", "logsource", "correlation", "filter"];
 
 /// A rule cannot be translated.
 #[derive(Debug)]
@@ -54,15 +51,6 @@ impl SigmaError {
         let message = format!("{} {what} '{name}'", if is_unsupported { "unsupported" } else { "unknown" });
         Self { is_unsupported, ..Self::invalid(node, message, hint) }
     }
-}
-
-pub(crate) fn is_document(document: &Node) -> bool {
-    KINDS.iter().any(|key| document.get(key).is_some_and(|value| value.scalar().is_none()))
-}
-
-/// Returns whether a text is a Sigma file, valid or not.
-pub fn is_file(text: &str) -> bool {
-    yaml::parse(text).map_or_else(|_| text.contains("logsource"), |documents| documents.iter().any(is_document))
 }
 
 /// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to `mitre_defense_evasion`, as in Falco's rules.

@@ -130,6 +130,18 @@ fn no_rule_is_lost_to_another_with_its_title_or_name() {
 }
 
 #[test]
+fn override_lets_a_rule_of_a_correlation_alert_on_its_own() {
+    let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
+    let enabled = |later| {
+        Vec::from_iter(
+            engine(&[&count, later]).rules().rules().iter().filter(|it| it.enabled).map(|it| it.name.to_string()),
+        )
+    };
+    assert!(!enabled("- {rule: a, priority: ERROR, override: {priority: replace}}").contains(&"a".to_owned()));
+    assert!(enabled("- {rule: a, enabled: true, override: {enabled: replace}}").contains(&"a".to_owned()));
+}
+
+#[test]
 fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
     let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
     let engine = engine(&[&count, "- {correlation: together, within: 5m, override: {within: replace}}"]);
@@ -141,10 +153,8 @@ fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
 }
 
 #[test]
-fn files_are_recognised_in_any_style_and_with_mistakes() {
-    let sigma = ["{title: a, detection: {s: 1}}", "  title: a\n  logsource: {product: linux}", "logsource: [\n"];
-    assert_eq!(sigma.map(super::is_file), [true; 3]);
-    assert_eq!(["- correlation: a\n  steps: []", "kind: Pod"].map(super::is_file), [false; 2]);
+fn long_name_of_a_script_is_cut_as_by_the_kernel() {
+    check("Image|endswith: /update-ca-certificates", "proc.name", &["update-ca-certi"], &["update-ca"]);
 }
 
 #[test]

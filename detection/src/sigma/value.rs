@@ -16,6 +16,9 @@ const OPTIONS: [&str; 7] = ["all", "cased", "neq", "fieldref", "i", "m", "s"];
 const UNSUPPORTED: &str =
     "base64 base64offset day expand hour minute month utf16 utf16be utf16le week wide windash year";
 
+/// The kernel cuts the name of a process.
+const NAME_BYTES_MAX: usize = 15;
+
 /// A field with its modifiers.
 struct Field<'a> {
     category: Category,
@@ -196,6 +199,7 @@ impl<'a> Field<'a> {
             && operator == "endswith"
             && !self.is_negated
         {
+            let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
             alternatives.push((self.folded(name_field.to_owned()), "=", quote(name)));
         }
         alternatives

@@ -79,6 +79,7 @@ mod error;
 mod key_hashes;
 mod reader;
 mod scalar;
+pub mod sigma;
 mod units;
 pub mod yaml;
 

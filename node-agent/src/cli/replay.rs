@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jiff::tz::TimeZone;
+use tiercel_agent::clock::now;
 use tiercel_agent::detect::default_threads;
 use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
@@ -68,7 +69,7 @@ fn audit_log(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> any
     let mut engine = Engine::new(rules, context);
     let mut alerts = Vec::new();
     while let Some(event) = log.next_event()? {
-        engine.evaluate_audit_event(&event, &mut alerts);
+        engine.evaluate_audit_event(&event, now(), &mut alerts);
         for alert in alerts.drain(..) {
             writeln!(out, "{}", line(&alert, arguments.output.into()))?;
         }

@@ -11,7 +11,7 @@ use tiercel_agent::capture::syscall::recorded_kinds;
 use tiercel_agent::rules::{self, builtin};
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
-use tiercel_detection::rule::Diagnostic;
+use tiercel_detection::rule::{Diagnostic, Selector, Switch};
 use tiercel_detection::{Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet};
 
 use super::{profile, stdout};
@@ -30,7 +30,7 @@ pub(super) enum Command {
     },
     /// List rules, fields or event types
     List(ListArguments),
-    /// Run the examples in the rule files
+    /// Run the examples in the rule files, also those of disabled rules
     Test {
         /// Rule files and directories [default: the default rules]
         #[arg(value_name = "FILE")]
@@ -166,7 +166,9 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
 
 fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
+    // Disabled rules too, because each example runs for its own rule only.
+    let switches = vec![Switch { selector: Selector::Name("*".to_owned()), enabled: true }];
+    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions { switches, ..LoadOptions::default() });
     // A misspelt key of an example is only a warning.
     if !report.is_ok() || report.warnings().next().is_some() {
         writeln!(out, "{report}")?;

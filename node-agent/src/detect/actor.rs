@@ -254,7 +254,7 @@ impl Handler<AuditBatch> for DetectActor {
     type Result = ();
 
     fn handle(&mut self, AuditBatch(events): AuditBatch, ctx: &mut Self::Context) {
-        let alerts = self.detector.handle_audit_events(events);
+        let alerts = self.detector.handle_audit_events(events, now());
         self.send(alerts, ctx);
     }
 }
@@ -281,9 +281,7 @@ impl Handler<RuleSubscribers> for DetectActor {
 impl Handler<ReplaceRules> for DetectActor {
     type Result = ();
 
-    fn handle(&mut self, ReplaceRules(loaded): ReplaceRules, ctx: &mut Self::Context) {
-        let alerts = self.detector.finish();
-        self.send(alerts, ctx);
+    fn handle(&mut self, ReplaceRules(loaded): ReplaceRules, _: &mut Self::Context) {
         self.metrics.publish(&mut self.detector);
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.set_rules(&loaded);

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
@@ -113,12 +113,12 @@ impl Detector {
     }
 
     /// Processes Kubernetes audit events in their order.
-    pub fn handle_audit_events(&mut self, events: Vec<AuditEvent>) -> Vec<Alert> {
+    pub fn handle_audit_events(&mut self, events: Vec<AuditEvent>, now: Timestamp) -> Vec<Alert> {
         let mut alerts = Vec::new();
         for mut event in events {
             self.audit_events += 1;
             event.number = self.audit_events;
-            self.engines.evaluate_audit_event(&event, &mut alerts);
+            self.engines.evaluate_audit_event(&event, now, &mut alerts);
         }
         alerts
     }
@@ -129,12 +129,8 @@ impl Detector {
         self.evaluate_delayed(delayed)
     }
 
-    /// Replaces the rules. Keeps the process table, and the state of the correlations that have not changed.
-    ///
-    /// # Panics
-    /// Unless [`Self::finish`] was called after the last events: waiting hits refer to the previous rules.
+    /// Replaces the rules. Keeps the process table, the delayed events, and the state of the correlations that have not changed.
     pub fn replace_rules(&mut self, rules: RuleSet) {
-        assert!(self.pending.oldest().is_none(), "all events are evaluated before the rules change");
         prepare(&mut self.enricher, &rules);
         let previous = std::mem::replace(&mut self.engines, EnginePool::new(rules, self.context.clone(), self.threads));
         self.engines.continue_from(previous);

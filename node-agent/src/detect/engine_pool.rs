@@ -9,7 +9,7 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded, unbounded};
 use smallvec::SmallVec;
-use tiercel_alert::{Alert, Text};
+use tiercel_alert::{Alert, Text, Timestamp};
 use tiercel_detection::correlation::{CorrelationCounters, Hit};
 use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
@@ -80,10 +80,16 @@ impl EnginePool {
         Self { engine, workers, alerts: Vec::new(), hits: HitQueue::default() }
     }
 
-    /// Takes over the partial matches of the correlations that have not changed. The previous pool must have finished.
+    /// Takes over the partial matches of the correlations that have not changed, and the events that wait for their turn.
+    /// Call it after [`EnginePool::finish`] of the previous pool.
     pub fn continue_from(&mut self, mut previous: Self) {
         self.engine.continue_from(&mut previous.engine);
-        self.hits = previous.hits;
+        self.hits.unordered = previous.hits.unordered;
+        // Their hits refer to the previous rules, which have also raised their alerts.
+        while let Some((event, _)) = previous.hits.next(None) {
+            let hits = self.engine.evaluate_rules(&event, &mut Vec::new()).into();
+            self.hits.add((event, hits));
+        }
     }
 
     /// Returns what has happened to each correlation since the last call.
@@ -125,8 +131,8 @@ impl EnginePool {
     }
 
     /// Evaluates one Kubernetes audit event. There are too few of them to distribute.
-    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, alerts: &mut Vec<Alert>) {
-        self.engine.evaluate_audit_event(event, alerts);
+    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, now: Timestamp, alerts: &mut Vec<Alert>) {
+        self.engine.evaluate_audit_event(event, now, alerts);
     }
 }
 

@@ -11,9 +11,10 @@ use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tiercel_alert::Priority;
+use tiercel_config::sigma;
 use tiercel_detection::event::KindSet;
 use tiercel_detection::rule::{Diagnostic, Selector};
-use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet, sigma};
+use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
 
 use super::builtin;
 use crate::capture::syscall::recorded_kinds;
@@ -209,11 +210,13 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let top = read(paths)?;
-    let directories: Vec<_> = paths.iter().filter(|path| path.is_dir()).cloned().collect();
-    let mut files = read_each(&directories, Depth::Any, open).into_iter().collect::<Result<Vec<_>, _>>()?;
-    files.retain(|file| sigma::is_file(&file.text) && top.iter().all(|known| known.name != file.name));
-    files.extend(top);
+    let find =
+        |depth| paths.iter().map(|path| expand(path, depth)).collect::<Result<Vec<_>, _>>().map(|it| it.concat());
+    let (top, mut nested) = (find(Depth::Top)?, find(Depth::Any)?);
+    nested.retain(|file| !top.contains(file));
+    let mut files = read(&nested)?;
+    files.retain(|file| sigma::is_file(&file.text));
+    files.extend(read(&top)?);
     Ok(files)
 }
 
@@ -239,7 +242,7 @@ pub(super) fn read_each(
 }
 
 /// Returns the configured paths, and the rule files in those that are directories.
-pub(super) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
+pub(crate) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
     let paths = config
         .files
         .iter()
@@ -267,21 +270,12 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let mut files = Vec::new();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        let file = entry.path();
-        // Not links, which can form a circle, and not `.git` or the hidden copies in a mounted ConfigMap.
-        let is_directory =
-            entry.file_type().map_err(failed)?.is_dir() && !entry.file_name().as_encoded_bytes().starts_with(b".");
-        if is_directory && depth == Depth::Any {
-            files.extend(expand(&file, depth)?);
-        }
-        let yaml = file.extension().is_some_and(|extension| extension == "yaml" || extension == "yml");
-        if yaml && file.is_file() {
-            files.push(file);
-        }
+    let mut files = match depth {
+        Depth::Top => fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()),
+        Depth::Any => sigma::find(path),
     }
+    .map_err(failed)?;
+    files.retain(|file| file.extension().is_some_and(|it| it == "yaml" || it == "yml") && file.is_file());
     files.sort();
     Ok(files)
 }

@@ -14,6 +14,10 @@ use crate::config::RulesConfig;
 /// Checks after which a change is reported although the files are still changing.
 const UNSETTLED_CHECKS_MAX: u32 = 4;
 
+/// A collection of Sigma rules has hundreds of files, which are checked less often.
+const INTERVAL_PER_FILE: Duration = Duration::from_millis(10);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+
 /// Watches files, and the rule files in directories. They need not exist.
 #[derive(Debug)]
 pub struct RuleWatch {
@@ -34,7 +38,7 @@ struct Version {
 }
 
 impl RuleWatch {
-    /// Time between two checks.
+    /// Shortest time between two checks.
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
     /// Starts with the current state of the files.
@@ -44,7 +48,9 @@ impl RuleWatch {
 
     /// Returns whether files have changed. A change is reported when it is over, because editors write in several steps.
     pub fn take_change(&mut self, now: Instant) -> bool {
-        if now < self.checked_at + Self::INTERVAL {
+        let files = u32::try_from(self.versions.len()).unwrap_or(u32::MAX);
+        let interval = INTERVAL_PER_FILE.saturating_mul(files).clamp(Self::INTERVAL, INTERVAL_MAX);
+        if now < self.checked_at + if self.unsettled_checks == 0 { interval } else { Self::INTERVAL } {
             return false;
         }
         self.checked_at = now;
@@ -114,5 +120,17 @@ mod tests {
     #[test]
     fn file_that_keeps_changing_is_reported() {
         assert_eq!(reports("touch rules", &["echo >>rules"; 5]), [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn many_files_are_checked_less_often() {
+        let folder = tempfile::tempdir().unwrap();
+        (0..100).for_each(|number| fs::write(folder.path().join(format!("{number}.yml")), "").unwrap());
+        let mut watch =
+            RuleWatch::of(&RulesConfig { sigma_files: vec![folder.path().into()], ..RulesConfig::default() });
+        fs::remove_file(folder.path().join("0.yml")).unwrap();
+        let started = watch.checked_at;
+        let reports = [250, 500, 1_000, 1_250].map(|ms| watch.take_change(started + Duration::from_millis(ms)));
+        assert_eq!(reports, [false, false, false, true]);
     }
 }

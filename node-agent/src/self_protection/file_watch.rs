@@ -14,9 +14,13 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 
 use crate::config::Config;
+use crate::rules::with_contents;
 
 /// Size of the read buffer: some hundred events.
 pub(super) const READ_BYTES: usize = 16 << 10;
+
+/// The kernel allows a user 128 fanotify groups. SigmaHQ's `rules/linux` needs 15.
+const SIGMA_DIRECTORIES_MAX: usize = 48;
 
 /// Size of `struct fanotify_event_metadata`.
 const EVENT_BYTES: usize = 24;
@@ -62,6 +66,7 @@ impl FileWatch {
         for path in input_paths(config, config_files) {
             add(&mut directories, &path);
         }
+        sigma_directories(config).iter().for_each(|path| add(&mut directories, path));
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
             directories.push(Directory { path, names: BTreeSet::new(), is_spool: true });
@@ -102,6 +107,22 @@ impl FileWatch {
 fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
     let rules = [&config.rules.files[..], &config.rules.sigma_files].concat();
     fs::read_link("/proc/self/exe").into_iter().chain(config_files.to_owned()).chain(rules)
+}
+
+/// Returns the directories below `rules.sigma.files` that contain rules.
+fn sigma_directories(config: &Config) -> Vec<PathBuf> {
+    let is_sigma = |file: &&PathBuf| config.rules.sigma_files.iter().any(|top| file.starts_with(top) && *file != top);
+    let files = with_contents(&config.rules);
+    let all: BTreeSet<_> = files.iter().filter(is_sigma).filter_map(|file| file.parent()).collect();
+    if all.len() > SIGMA_DIRECTORIES_MAX {
+        let (found, limit) = (all.len(), SIGMA_DIRECTORIES_MAX);
+        tracing::warn!(
+            found,
+            limit,
+            "too many directories with Sigma rules: only a reload reports changes in the last ones"
+        );
+    }
+    all.into_iter().take(SIGMA_DIRECTORIES_MAX).map(Path::to_owned).collect()
 }
 
 /// Returns the existing files and directories that `self_protection.enforce` protects. The files of a rule directory are

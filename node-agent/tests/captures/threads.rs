@@ -61,11 +61,13 @@ fn rules(official: Option<&Path>, text: &str) -> RuleSet {
     rules
 }
 
+fn context() -> OutputContext {
+    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) }
+}
+
 /// Evaluates the events in batches of these lengths; the last length repeats.
 fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize) -> Vec<Alert> {
-    let context =
-        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) };
-    let mut engines = EnginePool::new(rules.clone(), context, NonZeroUsize::new(threads).unwrap());
+    let mut engines = EnginePool::new(rules.clone(), context(), NonZeroUsize::new(threads).unwrap());
     let (mut alerts, mut rest) = (Vec::new(), events);
     for length in lengths.iter().chain(std::iter::repeat(lengths.last().unwrap())) {
         let (round, later) = rest.split_at((*length).min(rest.len()));
@@ -92,11 +94,34 @@ fn alerts_of_correlations_do_not_depend_on_threads_or_batches() {
     check(&folder, &rules(None, CORRELATIONS));
 }
 
-fn check(folder: &Path, rules: &RuleSet) {
+#[test]
+fn hits_that_wait_for_a_delayed_event_survive_a_reload() {
+    let Some(folder) = folder() else { return };
+    let events = &stream(&folder)[..8_000];
+    let expected = evaluate(events, &rules(None, CORRELATIONS), &[events.len()], 1);
+    let pool = |text: &str| EnginePool::new(rules(None, text), context(), NonZeroUsize::MIN);
+    let (mut before, mut alerts) = (pool(CORRELATIONS), Vec::new());
+    events[1..].iter().for_each(|event| before.evaluate(event.clone()));
+    before.finish(Some(events[0].number), &mut alerts);
+    assert!(alerts.is_empty() && !expected.is_empty());
+    let mut after =
+        pool(&format!("- {{rule: r, desc: d, condition: evt.num = 0, output: o, priority: INFO}}{CORRELATIONS}"));
+    after.continue_from(before);
+    after.evaluate(events[0].clone());
+    after.finish(None, &mut alerts);
+    assert!(alerts == expected, "{} alerts differ from the expected {}", alerts.len(), expected.len());
+}
+
+/// Returns all captures as one stream, with an event every millisecond.
+fn stream(folder: &Path) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     captures(folder).values().for_each(|capture| each_event(capture, |event| events.push(event.clone())));
-    // One stream, with an event every millisecond.
     (1..).zip(&mut events).for_each(|(number, event)| (event.number, event.time.0) = (number, number * 1_000_000));
+    events
+}
+
+fn check(folder: &Path, rules: &RuleSet) {
+    let events = stream(folder);
     let expected = evaluate(&events, rules, &[events.len()], 1);
     assert!(expected.len() > 100, "{} alerts", expected.len());
     let lengths = prop::collection::vec(1usize..5_000, 1..6);

@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test stops at the first failure, and reports that it is skipped")]
 
+mod correlations;
 mod falco;
 mod host;
 mod hung_mount;

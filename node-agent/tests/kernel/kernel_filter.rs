@@ -291,7 +291,8 @@ fn is_end(kernel_event: &KernelEvent) -> bool {
 
 /// Formats an alert without timestamps, which differ between the sensors.
 fn summary(alert: &Alert) -> String {
-    let fields = alert.fields.iter().filter(|(name, _)| !name.starts_with("evt.time"));
+    let fields =
+        alert.fields.iter().filter(|(name, _)| !name.starts_with("evt.time") && !name.starts_with("correlation."));
     let fields: Vec<String> = fields.map(|(name, value)| format!("{name}={value}")).collect();
     format!("{}: {}", alert.rule, fields.join(" "))
 }
@@ -364,6 +365,24 @@ fn default_rules_allow_filtering_by_path() {
     let Some(workload) = Workload::start(SCENARIO) else { return };
     let (count, filtered) = compare("default rules", workload, std::iter::once(paths.iter().map(read).collect()));
     assert!(count > 0 && filtered.path > 0, "{count} alerts, {filtered:?}");
+}
+
+#[test]
+fn correlations_have_the_same_alerts_with_kernel_filtering() {
+    let steps = [
+        "steps: [{condition: evt.type = openat and fd.name = /etc/passwd}, {condition: evt.type = connect and fd.sport = 53}]",
+        "steps: [{condition: evt.type = openat and fd.filename = shadow, count: 3, distinct: [fd.nameraw]}]",
+        "ordered: false, steps: [{condition: evt.type = bpf and evt.arg.cmd = BPF_PROG_LOAD}, {condition: evt.type = openat and fd.name contains /.ssh/}]",
+    ];
+    for steps in steps {
+        let text = format!(
+            "- {{correlation: c, desc: d, output: '%step1.fd.name', priority: INFO, within: 1h, by: [proc.pid], {steps}}}"
+        );
+        let Some(workload) = Workload::start(SCENARIO) else { return };
+        let (count, filtered) =
+            compare(steps, workload, std::iter::once(vec![RuleFile { name: "c.yaml".to_owned(), text }]));
+        assert!(count > 0 && filtered.path > 0, "{steps}: {count} alerts, {filtered:?}");
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod runtimes;
 
 use std::fs;
 use std::path::Path;
-use std::process::id;
+use std::process::{Command, id};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -150,4 +150,46 @@ fn first_event_of_a_podman_container_has_metadata() {
 #[test]
 fn first_event_of_a_docker_container_has_metadata() {
     check("docker-containers", "/usr/sbin/dockerd", Engine::docker);
+}
+
+/// The second step happens once, on the host, while Docker does not answer and the events of the container wait.
+#[test]
+fn first_step_keeps_its_place_while_the_metadata_is_pending() {
+    const TEST: &str = "pending-step";
+    const CORRELATION: &str = "- {correlation: c, desc: d, priority: INFO, within: 1m, by: [], output: o, steps: [
+        {condition: evt.type = execve and container.name = shop}, {condition: evt.type = execve and proc.args = second}]}";
+    if let Some(why) = missing_kernel_support() {
+        return skip(TEST, &why);
+    }
+    if !Path::new("/usr/sbin/dockerd").exists() {
+        return skip(TEST, "dockerd is not installed");
+    }
+    let _lock = KernelLock::take().unwrap();
+    let scratch = Scratch::new(TEST).unwrap();
+    // Containers detach from their engine, and must stay in the process tree for an agent that starts later.
+    nix::sys::prctl::set_child_subreaper(true).unwrap();
+    let engine = Engine::docker(&scratch).unwrap();
+    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
+        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    }
+    let work = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
+    let run =
+        ["run", "-d", "--rm", "--stop-timeout=0", "--network=none", "--name=shop", image::IMAGE, "/bin/sh", "-c", work];
+    engine.run(&run).unwrap();
+    engine.daemon.pause().unwrap();
+    let rules = vec![scratch.write("c.yaml", CORRELATION).unwrap()];
+    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
+    let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["containers"] = engine.section();
+        config["containers"]["metadata_timeout"] = "10s".into();
+    });
+    let agent = agent.unwrap();
+    let delayed = || metric_sum(&agent.metrics().unwrap(), "tiercel_agent_container_events_delayed_total");
+    let waited = wait_for("delayed events", ALERTS_LIMIT, || (delayed() > 0).then_some(()));
+    Command::new("sh").args(["-c", "/bin/true second; sleep 0.3"]).status().unwrap();
+    let early = agent.alerts();
+    engine.daemon.resume().unwrap();
+    waited.unwrap();
+    wait_for("the alert", ALERTS_LIMIT, || agent.alerts().into_iter().find(|alert| alert["rule"] == "c")).unwrap();
+    assert!(early.iter().all(|alert| alert["rule"] != "c"), "{early:?}");
 }

@@ -1,11 +1,11 @@
 //! Reads the files of a bundle from directories, ConfigMaps and OCI artifacts.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use tiercel_config::sigma;
 use tiercel_config::yaml::{self, Node};
 use tiercel_http_client::read_secret;
 use tiercel_oci::{Reference, Registry, is_rule_file};
@@ -71,22 +71,14 @@ fn is_official(source: &str) -> bool {
     !source.contains('/') && source.contains([':', '@'])
 }
 
-fn is_sigma(text: &str) -> bool {
-    let has_title = |documents: Vec<Node>| documents.iter().any(|document| document.get("title").is_some());
-    yaml::parse(text).map_or_else(|_| text.contains("logsource"), has_title)
-}
-
-/// Follows symbolic links to files, of which a mounted ConfigMap consists. Takes only Sigma files from subdirectories.
+/// Takes only Sigma files from subdirectories.
 fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     let mut files = Files::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if entry.file_type()?.is_dir() && !name.starts_with('.') {
-            let sigma = read_directory(&entry.path())?.into_iter().filter(|(_, text)| is_sigma(text));
-            files.extend(sigma.map(|(file, text)| (format!("{name}/{file}"), text)));
-        } else if is_rule_file(&name) && !entry.path().is_dir() {
-            files.insert(name, import::read(&entry.path())?);
+    for path in sigma::find(directory)? {
+        let name = path.strip_prefix(directory)?.to_string_lossy().into_owned();
+        if is_rule_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
+            let text = import::read(&path)?;
+            files.extend((!name.contains('/') || sigma::is_file(&text)).then_some((name, text)));
         }
     }
     Ok(files)

@@ -131,7 +131,7 @@ impl MergedItems {
         };
         let message = "The standalone 'enabled' key usage is deprecated. The correct approach requires also a 'replace' entry under the 'override' key (i.e. 'enabled: replace').";
         self.report_error(subject, ItemError::new(Code::DeprecatedItem, subject.node, message));
-        self.rules[index].enabled = enabled;
+        self.rules[index].set_enabled(enabled);
         Ok(())
     }
 
@@ -348,7 +348,7 @@ fn replace_plain_keys(rule: &mut RuleItem, item: &Node, overrides: &Overrides) -
         rule.priority = priority(node)?;
     }
     if let Some(node) = replaced("enabled")? {
-        rule.enabled = truth_of(node)?;
+        rule.set_enabled(truth_of(node)?);
     }
     if let Some(node) = replaced("capture")? {
         rule.capture = truth_of(node)?;

@@ -12,7 +12,6 @@ use super::source::{File, Scalar, SourceText};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
 use crate::rule::yaml::{self, Node, NodeValue};
-use crate::sigma;
 
 const LIST_KEYS: [&str; 4] = ["list", "items", "append", "override"];
 const MACRO_KEYS: [&str; 4] = ["macro", "condition", "append", "override"];
@@ -85,7 +84,7 @@ impl MergedItems {
         for document in &documents {
             match document.sequence() {
                 Some(items) => items.iter().for_each(|item| self.add_item(&file, item)),
-                None if sigma::is_document(document) => self.add_sigma(&file, document),
+                None if tiercel_config::sigma::is_document(document) => self.add_sigma(&file, document),
                 None => {
                     let message = "Rules content is not yaml array of objects".to_owned();
                     self.report(

@@ -30,6 +30,16 @@ pub(crate) struct SigmaItem {
     pub(crate) authors: BTreeSet<String>,
     /// As written, whatever overrides say.
     pub(crate) level: Priority,
+    /// Whether an override has enabled or disabled it.
+    is_switched: bool,
+}
+
+impl RuleItem {
+    /// Enables or disables the rule for an override, which then also applies to a rule of a Sigma correlation.
+    pub(super) fn set_enabled(&mut self, enabled: bool) {
+        self.enabled = enabled;
+        self.sigma.iter_mut().for_each(|sigma| sigma.is_switched = true);
+    }
 }
 
 /// The documents of all Sigma files so far.
@@ -148,7 +158,7 @@ impl MergedItems {
             capture_duration_ms: 0,
             examples: Examples::default(),
             correlation: None,
-            sigma: Some(SigmaItem { id, authors: authors.into_iter().collect(), level }),
+            sigma: Some(SigmaItem { id, authors: authors.into_iter().collect(), level, is_switched: false }),
         })
     }
 
@@ -169,7 +179,10 @@ impl MergedItems {
                 Err(error) => self.reject_sigma(&subject, error),
             }
         }
-        silent.difference(&generated).for_each(|index| self.rules[*index].enabled = false);
+        for index in silent.difference(&generated) {
+            let rule = &mut self.rules[*index];
+            rule.enabled &= rule.sigma.as_ref().is_none_or(|sigma| sigma.is_switched);
+        }
         self.rules.retain(|item| item.correlation.as_ref().is_none_or(|correlation| !correlation.steps.is_empty()));
     }
 

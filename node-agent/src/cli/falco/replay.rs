@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
+use tiercel_agent::clock::now;
 use tiercel_agent::config::{Config, DropAction, DropPolicy};
 use tiercel_agent::detect::Statistics;
 use tiercel_agent::kubernetes_audit::AuditFile;
@@ -92,7 +93,7 @@ impl Replay {
             && let Some(event) = file.next_event().context("failed to read the audit log")?
         {
             let mut alerts = Vec::new();
-            self.engine.evaluate_audit_event(&event, &mut alerts);
+            self.engine.evaluate_audit_event(&event, now(), &mut alerts);
             self.send(alerts);
         }
         Ok(())
