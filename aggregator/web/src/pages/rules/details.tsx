@@ -84,9 +84,11 @@ function Definition({ rule, definition, isFirst }: Props) {
 
 function Condition({ text, definition }: { text: string; definition: RuleDefinition }) {
   const macros = new Map(definition.macros.map(({ name, condition }) => [name, condition]));
+  // Each step of a correlation keeps its own line.
+  const lines = text.split(/\n(?=step \d by )/).map((line) => visible(line.trim().replace(/\s+/g, " ")));
   return (
     <pre class="rule-condition">
-      {tokenize(visible(text.trim().replace(/\s+/g, " "))).map((token) => {
+      {tokenize(lines.join("\n")).map((token) => {
         const macro = macros.get(token.text);
         if (macro !== undefined) {
           return (
