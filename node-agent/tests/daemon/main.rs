@@ -122,7 +122,9 @@ impl Agent {
 
     fn alerts(&self) -> Vec<Value> {
         let text = fs::read_to_string(self.path("alerts.jsonl")).unwrap_or_default();
-        text.lines().map(|line| serde_json::from_str(line).expect("every line is whole JSON")).collect()
+        // A read can see the first pages of a write that is in progress.
+        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        lines.map(|line| serde_json::from_str(line).expect("every line is whole JSON")).collect()
     }
 
     fn alerts_of(&self, rule: &str) -> Vec<Value> {
