@@ -71,12 +71,14 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         secret.display()
     );
     let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
-    // `take FILE` creates files until one has the inode. The agent sees the events only afterwards.
+    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses it at once only within the second of
+    // its removal, so `free FILE` waits for the start of one. The agent sees the events only afterwards.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}
+        free() {{ sleep 0.1; until [[ $EPOCHREALTIME = *[.,]1????? ]]; do sleep 0.02; done; rm $1; }}
         kill -STOP $agent
-        rm secret; take other && cat other && rm other && sleep 0.1 && take secret && mv secret moved && cat moved && mv moved secret
+        free secret; take other && cat other && free other && take secret && mv secret moved && cat moved && mv moved secret
         kill -CONT $agent; sleep 1"#,
         folder.display(),
         test.agent.daemon().pid()
