@@ -50,7 +50,7 @@ const SCALING_ROUNDS: u32 = 7;
 /// Rounds for the cost of correlations and Sigma rules, which is a few percent.
 const ADDITIONS_ROUNDS: u32 = 21;
 
-/// These rules of SigmaHQ match each round of the workload. Their alerts cost more than the evaluation of all others.
+/// These rules of SigmaHQ match each round of the workload. The cost of their alerts has a row of its own.
 const SIGMA_MATCHES: [&str; 3] =
     ["Chmod Targeting Sensitive Directories", "File Deletion", "Local System Accounts Discovery - Linux"];
 
