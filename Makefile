@@ -162,10 +162,10 @@ bench-cluster: ## measure throughput, failover and memory of three aggregators, 
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/$(PROFILE)/tiercel-loadtest bench
 
-bench-web: ## measure the longest task of the page Live at 500 alerts per second
+bench-web: ## measure how long Overview and an incident take to load with 1,000,000 alerts
 	@dev/setup.sh test
-	$(CARGO) build --profile $(PROFILE) --locked $(PROGRAMS)
-	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations browser -- --nocapture
+	$(CARGO) build --profile $(PROFILE) --locked $(PROGRAMS) -p tiercel-loadtest
+	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations attacks_of_a_day -- --nocapture
 
 fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
 	@dev/setup.sh fuzz

@@ -393,6 +393,9 @@ case $purpose in
     install_conda_servers
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
       say "helm is not available; the tests of the chart will be skipped"
+    # Debian's package would start a server that listens on all addresses.
+    need_conda_packages openssh openssh=10 && ln -sf ../openssh/bin/sshd "$tools/bin" ||
+      say "OpenSSH is not available; the test of logins will be skipped"
     install_web_packages
     need_mdbook || say "mdbook is not available; the tests will not build the book"
     ;;

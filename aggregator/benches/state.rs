@@ -122,6 +122,7 @@ fn alert(number: u64) -> StoredAlert {
         // An odd factor keeps the fingerprints distinct, and the product is distributed like a hash.
         fingerprint: u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         spread_key: u128::from(number),
+        incident: None,
         targets: [Target::alone("hook")].into(),
         muted_by: None,
         inhibitions: [].into(),

@@ -5,8 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    agents, alerts, cluster, config, findings, login, notifications, receivers, revocations, routes, rules, silences,
-    users,
+    agents, alerts, cluster, config, findings, incidents, login, notifications, receivers, revocations, routes, rules,
+    silences, users,
 };
 use crate::output::{Format, Output};
 
@@ -74,6 +74,9 @@ enum Command {
     /// List, acknowledge, resolve and reopen findings.
     #[command(subcommand, alias = "finding")]
     Findings(findings::FindingsCommand),
+    /// List, show, acknowledge, resolve and export incidents.
+    #[command(subcommand, alias = "incident")]
+    Incidents(incidents::IncidentsCommand),
     /// List routes, and test the routing of an alert.
     #[command(subcommand, alias = "routes")]
     Route(routes::RouteCommand),
@@ -114,6 +117,7 @@ impl Cli {
             Command::Rules(command) => rules::run(connection, command, output).await,
             Command::Silence(command) => silences::run(&client()?, command, output).await,
             Command::Findings(command) => findings::run(&client()?, command, output).await,
+            Command::Incidents(command) => incidents::run(&client()?, command, output).await,
             Command::Route(command) => routes::run(&client()?, command, output).await,
             Command::Notifications(command) => notifications::run(&client()?, command, output).await,
             Command::Config(command) => config::run(connection, command, output).await,

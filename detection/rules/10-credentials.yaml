@@ -30,7 +30,7 @@
     and not run_by_administration
     and not is_container_runtime
     and not allowed_sensitive_file_reader
-  output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
   examples:
@@ -74,7 +74,7 @@
     and not fd.name endswith .pub
     and not run_by_administration
     and not allowed_personal_secret_reader
-  output: Personal keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Personal keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1552.001, T1552.004]
   examples:
@@ -105,7 +105,7 @@
                   or proc.args contains aws_secret_access_key)))
     and not run_by_administration
     and not allowed_secret_search
-  output: Search for keys or passwords | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_discovery, T1552.001, T1552.004, T1083]
   examples:
@@ -133,7 +133,7 @@
     and not proc.name in (systemd-tmpfile, passwd, vipw, vigr)
     and not is_container_runtime
     and not allowed_sensitive_link
-  output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
   examples:
@@ -161,7 +161,7 @@
     and not run_by_administration
     and not proc.name in (ps, top)
     and not allowed_process_memory_reader
-  output: Memory or environment of another process read | file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Memory or environment of another process read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.007, T1552.007]
   examples:
@@ -186,7 +186,7 @@
     and (is_shell or is_interpreter or not run_from_system_directory)
     and not is_agent
     and not allowed_file_monitor
-  output: File accesses intercepted by unexpected program | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File accesses intercepted by unexpected program | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1005]
   examples:
@@ -209,7 +209,7 @@
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
     and (proc.name in (offline_programs) or is_shell or proc.name in (file_transfer_tools))
     and not allowed_service_token_reader
-  output: Kubernetes service token read by a shell tool | file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Kubernetes service token read by a shell tool | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
   examples:
@@ -234,7 +234,7 @@
     and (is_shell or is_interpreter or proc.name in (offline_programs) or is_service_account or not run_from_system_directory)
     and not is_container_runtime
     and not allowed_input_reader
-  output: Keyboard, screen or microphone read by unexpected program | device=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Keyboard, screen or microphone read by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1056.001, T1113, T1123]
   examples:

@@ -10,7 +10,7 @@
     allowed_terminal_shell.
     What to do: identify the user from the login user and the parent processes.
   condition: program_started and in_container and is_shell and proc.tty != 0 and not allowed_terminal_shell
-  output: Shell with a terminal in a container | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell with a terminal in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, T1059.004, T1609]
   examples:
@@ -42,7 +42,7 @@
     False positives: storage, network and monitoring agents. Add their images to allowed_privileged_container.
     What to do: find the manifest or the command that started the container, and the user who applied it.
   condition: container_started and is_privileged and not is_container_runtime and not allowed_privileged_container
-  output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
   examples:
@@ -70,7 +70,7 @@
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
          or container.mounts contains crio.sock)
     and not allowed_host_path_mount
-  output: Container started with a sensitive host path | mounts=%container.mounts user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Container started with a sensitive host path | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, filesystem, mitre_privilege_escalation, T1610, T1611]
   examples:
@@ -97,7 +97,7 @@
     and not is_container_runtime
     and not (proc.name in (systemd, bwrap) and is_genuine) and not is_service_launcher
     and not allowed_mount_in_container
-  output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
   examples:
@@ -126,7 +126,7 @@
     and not is_container_runtime
     and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
     and not allowed_sensitive_bind_mount
-  output: Sensitive path mounted or covered by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Sensitive path mounted or covered by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_credential_access, T1564, T1003.008]
   examples:
@@ -153,7 +153,7 @@
          or fd.name in (/dev/mem, /dev/kmem, /dev/port, /proc/kcore))
     and not is_container_runtime
     and not allowed_device_access
-  output: Disk or memory of the host opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Disk or memory of the host opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611, T1006]
   examples:
@@ -174,7 +174,7 @@
     What to do: check the path in the alert, which is the actual location of the file. Remove CAP_DAC_READ_SEARCH from
     the container.
   condition: evt.type = open_by_handle_at and succeeded and in_container and not is_container_runtime and not allowed_handle_opener
-  output: File opened by handle in a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File opened by handle in a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
   examples:
@@ -200,7 +200,7 @@
     and (in_container or is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
     and not is_container_runtime
     and not allowed_runtime_socket_client
-  output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_privilege_escalation, mitre_execution, T1611, T1609]
   examples:
@@ -225,7 +225,7 @@
     and (fd.name in (kernel_helper_files) or fd.name endswith /release_agent)
     and not is_container_runtime
     and not allowed_kernel_helper_writer
-  output: Kernel helper file written from a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Kernel helper file written from a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
   examples:
@@ -247,7 +247,7 @@
     False positives: DHCP clients, network plugins and packet capture tools. Add them to allowed_packet_socket.
     What to do: check whether the pod needs CAP_NET_RAW.
   condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET and not allowed_packet_socket
-  output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, network, mitre_credential_access, mitre_discovery, T1040, T1557]
   examples:
@@ -268,7 +268,7 @@
     allowed_new_program_in_container.
     What to do: copy the file before the container is removed.
   condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder and not allowed_new_program_in_container
-  output: Program started that is not in the image | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program started that is not in the image | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
   examples:
@@ -288,7 +288,7 @@
     False positives: build containers. Exclude them in allowed_package_manager_in_container.
     What to do: check which package was installed and which programs were started from it.
   condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder and not allowed_package_manager_in_container
-  output: Package manager run in a container | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
   examples:
@@ -315,7 +315,7 @@
          or (proc.name = openssl and (proc.args contains 'base64 -d' or proc.args contains 'enc -d'))
          or (is_shell and proc.args contains 'base64 -d'))
     and not allowed_payload_decoder
-  output: Payload decoded in a container | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Payload decoded in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_defense_evasion, T1140]
   examples:
@@ -347,7 +347,7 @@
     and not is_service_launcher
     and not is_agent
     and not allowed_namespace_entry
-  output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1611]
   examples:
@@ -375,7 +375,7 @@
     and not is_container_runtime
     and not (proc.name in (namespace_programs) and is_genuine and not in_container and not proc.name = unshare)
     and not allowed_namespace_creation
-  output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]
   examples:

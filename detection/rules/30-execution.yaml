@@ -10,7 +10,7 @@
     allowed_web_server_shell.
     What to do: check the command line, find the request in the access log and search for new files in the web root.
   condition: program_started and run_by_web_server and (is_shell or proc.name = busybox) and not allowed_web_server_shell
-  output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_persistence, T1190, T1505.003, T1059.004]
   examples:
@@ -46,7 +46,7 @@
     and not is_wal_command
     and not (proc.cmdline in ('sh -c locale -a', 'sh -c -- locale -a') and run_from_system_directory)
     and not allowed_database_child
-  output: Program started by a database server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program started by a database server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_initial_access, T1190, T1059]
   examples:
@@ -80,7 +80,7 @@
     and not proc.name in (inetd, xinetd, sshd, in.telnetd, rsync, git-daemon, tcpserver)
     and not proc.pname in (inetd, xinetd)
     and not allowed_socket_on_standard_stream
-  output: Standard stream redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Standard stream redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
   examples:
@@ -107,7 +107,7 @@
          or (proc.stdout.type in (ipv4, ipv6) and not proc.stdout.name contains '->127.' and not proc.stdout.name contains '->::1:'))
     and not proc.aname in (inetd, xinetd, tcpserver)
     and not allowed_socket_on_standard_stream
-  output: Shell started on a network connection | input=%proc.stdin.name output=%proc.stdout.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell started on a network connection | input=%proc.stdin.name output=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
   examples:
@@ -133,7 +133,7 @@
     and (proc.args regex '([a-z]*sh )?(--?[a-z]+ )*-[lps]*i[lps]*( -[lps]+)*'
          or (proc.args in ('', -s, -l, shells) and (proc.pname in (relay_tools) or (in_container and proc.pname in (container_runtimes)))))
     and not allowed_piped_shell
-  output: Interactive shell without a terminal | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Interactive shell without a terminal | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, T1059.004, T1609]
   examples:
@@ -163,7 +163,7 @@
          or (proc.name = socat and (proc.args contains EXEC or proc.args contains SYSTEM or proc.args contains exec: or proc.args contains system:))
          or (proc.name in (relay_tools, openssl) and ((proc.stdin.type = pipe and proc.stdin.name startswith /) or (proc.stdout.type = pipe and proc.stdout.name startswith /))))
     and not allowed_relay_command
-  output: Relay tool started with a program to execute | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Relay tool started with a program to execute | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059, T1095]
   examples:
@@ -191,7 +191,7 @@
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
     and not proc.exepath startswith '/memfd:runc_cloned:'
     and not allowed_memfd_program
-  output: Program run from anonymous memory | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_defense_evasion, T1620]
   examples:
@@ -216,7 +216,7 @@
     and (proc.exepath contains '/#' or not run_from_system_directory)
     and not proc.pname in (container_runtimes)
     and not allowed_deleted_program
-  output: Program run from a file without a name | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from a file without a name | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_defense_evasion, T1620, T1070.004]
   examples:
@@ -243,7 +243,7 @@
          or (is_shell and proc.cwd startswith /dev/shm/ and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?[^/~$" ].*')
          or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /dev/shm/ or proc.cwd startswith /dev/shm/)))
     and not allowed_shared_memory_program
-  output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1059.004, T1036.005]
   examples:
@@ -274,7 +274,7 @@
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
     and not run_by_administration
     and not allowed_scratch_program
-  output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, T1059, T1105]
   examples:
@@ -303,7 +303,7 @@
          or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)
     and not proc.name in (grep, egrep, rg, vim, vi, nano, less)
     and not allowed_miner
-  output: Cryptocurrency miner started | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Cryptocurrency miner started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_impact, T1496]
   examples:
@@ -329,7 +329,7 @@
     and (proc.args glob '*|*sh' or proc.args glob '*|*sh *' or proc.args glob '*|*sh;*' or proc.args glob '*|*python*' or proc.args glob '*|*perl*')
     and not run_by_administration
     and not allowed_download_and_run
-  output: Download piped into a shell | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Download piped into a shell | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
   examples:

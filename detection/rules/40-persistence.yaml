@@ -15,7 +15,7 @@
     and not run_by_administration
     and not proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init)
     and not allowed_authorized_keys_writer
-  output: SSH login key added | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: SSH login key added | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1098.004]
   examples:
@@ -48,7 +48,7 @@
     and not run_by_administration
     and not proc.name in (cron, crond, anacron, atd)
     and not allowed_schedule_writer
-  output: Scheduled job changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Scheduled job changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.003]
   examples:
@@ -79,7 +79,7 @@
     put_into_place and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
     and not allowed_package_hook_writer
-  output: Hook of a package manager changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Hook of a package manager changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.016]
   examples:
@@ -104,7 +104,7 @@
     and not (proc.name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_genuine)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_boot_file_writer
-  output: Boot file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Boot file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
   examples:
@@ -127,7 +127,7 @@
     put_into_place and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_autostart_writer
-  output: Autostart entry changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Autostart entry changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1547.013]
   examples:
@@ -152,7 +152,7 @@
                         or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.pname = update-ca-certi and not proc.name = update-ca-certi))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
     and not allowed_trust_store_writer
-  output: Root certificate added | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Root certificate added | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1553.004]
   examples:
@@ -179,7 +179,7 @@
     and not run_by_administration
     and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine)
     and not allowed_unit_writer
-  output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004]
   examples:
@@ -208,7 +208,7 @@
   condition: >
     put_into_place and fs.path.written = /etc/ld.so.preload
     and not allowed_preload_writer
-  output: Loader preload file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Loader preload file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, mitre_privilege_escalation, T1574.006, T1014]
   examples:
@@ -240,7 +240,7 @@
     and not is_container_runtime
     and not proc.name in (account_tools)
     and not allowed_shell_configuration_writer
-  output: Shell start-up file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell start-up file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
   examples:
@@ -272,7 +272,7 @@
     and not is_container_runtime
     and not run_by_image_builder
     and not allowed_binary_directory_writer
-  output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
   examples:
@@ -303,7 +303,7 @@
     and not is_container_runtime
     and not run_by_image_builder
     and not allowed_binary_directory_writer
-  output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
   examples:
@@ -330,7 +330,7 @@
     and not proc.name in (pam-auth-update, authselect, authconfig)
     and not is_container_runtime
     and not allowed_login_policy_writer
-  output: Login policy or PAM module changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Login policy or PAM module changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, mitre_defense_evasion, T1556.003, T1098]
   examples:
@@ -362,7 +362,7 @@
     and not run_by_administration
     and not is_container_runtime
     and not allowed_account_writer
-  output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001, T1548.003]
   examples:
@@ -410,7 +410,7 @@
     and not run_by_image_builder
     and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
     and not allowed_etc_writer
-  output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
   examples:

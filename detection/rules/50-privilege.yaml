@@ -17,7 +17,7 @@
     and not proc.pname in (sudo, su, doas, pkexec)
     and not run_by_administration
     and not allowed_root_change
-  output: Became root through an unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Became root through an unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, users, mitre_privilege_escalation, T1548.001, T1068]
   examples:
@@ -45,7 +45,7 @@
     and not run_by_administration
     and not is_container_runtime
     and not allowed_setuid_bit
-  output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
   examples:
@@ -69,7 +69,7 @@
     False positives: driver containers. Add them to allowed_module_loader.
     What to do: if the call succeeded, remove the node from the cluster and reinstall it.
   condition: evt.type in (init_module, finit_module) and in_container and not allowed_module_loader
-  output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_persistence, mitre_privilege_escalation, T1547.006, T1611]
   examples:
@@ -91,7 +91,7 @@
     and not (proc.name in (modprobe, kmod, systemd, systemd-udevd, systemd-modules, '(udev-worker)', udevd, dracut, dkms, weak-modules) and is_genuine)
     and not run_by_administration
     and not allowed_module_loader
-  output: Kernel module loaded by unexpected program | descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Kernel module loaded by unexpected program | descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, process, mitre_persistence, mitre_defense_evasion, T1547.006, T1014]
   examples:
@@ -114,7 +114,7 @@
     and not run_by_administration
     and not is_container_runtime
     and not allowed_kernel_helper_writer
-  output: Kernel helper file written by unexpected program | file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Kernel helper file written by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, filesystem, mitre_persistence, mitre_privilege_escalation, T1547, T1068]
   examples:
@@ -137,7 +137,7 @@
   condition: >
     program_started and proc.has_unexplained_privileges = true
     and not allowed_unexplained_privileges
-  output: Program started with unexplained privileges | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program started with unexplained privileges | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_privilege_escalation, T1068]
   examples:
@@ -168,7 +168,7 @@
     and not (proc.name in (bpf_programs) and (is_genuine or is_agent))
     and not is_container_runtime
     and not allowed_bpf_loader
-  output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_persistence, mitre_defense_evasion, mitre_credential_access, T1014, T1205.002]
   examples:
@@ -193,7 +193,7 @@
          or evt.arg.request contains PTRACE_POKEUSR or evt.arg.request contains PTRACE_SETREGS or evt.arg.request contains PTRACE_SETREGSET)
     and not (proc.name in (debuggers) and is_genuine)
     and not allowed_tracer
-  output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
   examples:
@@ -218,7 +218,7 @@
     and not (proc.name in (debuggers) and is_genuine)
     and not (is_container_runtime and not in_container)
     and not allowed_memory_writer
-  output: Memory of another process written | victim=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Memory of another process written | victim=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, T1055.009]
   examples:
@@ -244,7 +244,7 @@
     and not (proc.name in (systemd, systemd-executo) and is_genuine)
     and not is_container_runtime
     and not allowed_descriptor_taker
-  output: Descriptor taken from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Descriptor taken from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_defense_evasion, T1055, T1563]
   examples:
@@ -269,7 +269,7 @@
     evt.type = userfaultfd and succeeded and user.uid != 0
     and not (proc.name in (qemu-system-x86, qemu-kvm, firecracker, cloud-hyperviso, criu, java) and is_genuine)
     and not allowed_page_fault_handler
-  output: Page faults handled by an unprivileged program | flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Page faults handled by an unprivileged program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, T1068]
   examples:
@@ -300,7 +300,7 @@
     and (in_container or not run_from_system_directory)
     and not proc.name in (io_uring_programs)
     and not allowed_io_uring_program
-  output: io_uring created by unexpected program | entries=%evt.arg.entries flags=%evt.arg.flags user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: io_uring created by unexpected program | entries=%evt.arg.entries flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: INFORMATIONAL
   tags: [host, container, process, mitre_defense_evasion, T1562]
   examples:

@@ -20,7 +20,7 @@
     and not proc.aname in (logrotate)
     and not run_by_administration
     and not allowed_log_cleaner
-  output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
   examples:
@@ -48,7 +48,7 @@
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
     and not allowed_history_cleaner
-  output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
   examples:
@@ -79,7 +79,7 @@
              or proc.args endswith ' /var' or proc.args endswith ' /boot')))
     and not run_by_administration
     and not allowed_bulk_removal
-  output: Data destroyed in bulk | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Data destroyed in bulk | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, filesystem, mitre_impact, mitre_defense_evasion, T1485, T1561, T1070.004]
   examples:
@@ -107,7 +107,7 @@
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
     and not run_by_administration
     and not allowed_agent_change
-  output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, process, filesystem, mitre_defense_evasion, T1562.001, T1562.006]
   examples:
@@ -143,7 +143,7 @@
          and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
               or basename(proc.exepath) in (shells, offline_programs))))
     and not allowed_trusted_name
-  output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1036.005]
   examples:
@@ -169,7 +169,7 @@
     evt.type = ptrace and succeeded and evt.arg.request contains PTRACE_TRACEME
     and not proc.name in (debuggers) and not proc.pname in (debuggers)
     and not allowed_self_tracer
-  output: Program blocks debuggers | request=%evt.arg.request user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program blocks debuggers | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1622]
   examples:
@@ -187,7 +187,7 @@
     Enable it on hosts with untrusted local users.
     What to do: do not rely on either path. Check what the process has done with both.
   condition: evt.type = asyncevent and evt.asynctype = path_changed
-  output: Path changed during a system call | call=%evt.arg.data user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Path changed during a system call | call=%evt.arg.data user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   enabled: false
   tags: [host, container, process, filesystem, mitre_defense_evasion, T1562]
@@ -212,7 +212,7 @@
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
     and not run_by_administration
     and not allowed_long_arguments
-  output: Arguments too long to be checked | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Arguments too long to be checked | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1027.010]
   examples:
@@ -237,7 +237,7 @@
       or (program_started and proc.name = chattr and proc.args regex '(.* )?[+=][A-Za-z]*[ia].*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_permission_change
-  output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
   examples:
@@ -263,7 +263,7 @@
     and not proc.exepath startswith /tmp/.mount_ and not proc.exepath startswith /tmp/.tmp
     and not run_by_administration
     and not allowed_hidden_program
-  output: Hidden program started | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Hidden program started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1564.001]
   examples:
@@ -288,7 +288,7 @@
     and (proc.args[0] pmatch (scratch_directories) or (proc.cwd pmatch (scratch_directories) and proc.args[0] startswith ./))
     and not proc.pname = ldd and not run_by_administration
     and not allowed_loader_use
-  output: Program started through the dynamic loader | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Program started through the dynamic loader | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1218]
   examples:
@@ -313,7 +313,7 @@
     and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_firewall_change
-  output: Firewall disabled | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_defense_evasion, T1562.004]
   examples:
@@ -340,7 +340,7 @@
     program_started and proc.name = touch and proc.args regex '(.* )?(-[acm]*[rtd]|--reference|--date).* (/etc|/boot|/s?bin|/usr/(local/)?(s?bin|lib)|/lib|/var/log|[^ ]*/[.]ssh)/[^ ]+'
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_time_change
-  output: Time of a system file changed | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Time of a system file changed | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
   examples:

@@ -25,7 +25,7 @@
     and not fd.snet in (expected_outbound_networks)
     and not fd.sport = 53
     and not expected_outbound
-  output: Unexpected outbound connection | connection=%fd.name protocol=%fd.l4proto user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Unexpected outbound connection | connection=%fd.name protocol=%fd.l4proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_command_and_control, mitre_exfiltration, T1071, T1041]
   examples:
@@ -52,7 +52,7 @@
     and not fd.sip in ("127.0.0.1", "::1")
     and not fd.sport in (expected_interpreter_ports)
     and not expected_interpreter_listener
-  output: Interpreter listens on an unusual port | socket=%fd.name port=%fd.sport user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Interpreter listens on an unusual port | socket=%fd.name port=%fd.sport user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, mitre_persistence, T1571, T1059]
   examples:
@@ -81,7 +81,7 @@
          or (in_container and is_interpreter))
     and not run_by_configuration_manager
     and not expected_metadata_client
-  output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, mitre_discovery, T1552.005]
   examples:
@@ -106,7 +106,7 @@
     and not fd.snet in (private_networks)
     and (in_container or not run_from_system_directory)
     and not expected_pool_client
-  output: Connection to a port of mining pools | connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Connection to a port of mining pools | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
   examples:
@@ -125,7 +125,7 @@
     False positives: network administrators and scheduled scans. Add them to expected_reconnaissance_tool.
     What to do: identify the login user and check whether the scan was planned.
   condition: program_started and proc.name in (network_reconnaissance_tools) and not run_by_administration and not expected_reconnaissance_tool
-  output: Network reconnaissance tool started | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Network reconnaissance tool started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, process, mitre_discovery, mitre_credential_access, T1046, T1040]
   examples:
@@ -145,7 +145,7 @@
   condition: >
     connection_opened and fd.sport = 22 and is_service_account and not user.name in (jenkins, git, gitlab-runner)
     and not expected_ssh_client
-  output: SSH connection of a service account | connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: SSH connection of a service account | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_lateral_movement, T1021.004]
   examples:
@@ -168,7 +168,7 @@
     evt.type = connect and succeeded and fd.typechar = u and fd.name glob '*/ssh-*/agent.*'
     and (is_service_account or (user.uid = 0 and user.loginuid = -1 and not in_container and not proc.aname in (sshd, sshd-session, sudo)))
     and not expected_ssh_agent_client
-  output: SSH agent used by another account | socket=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: SSH agent used by another account | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_lateral_movement, T1563.001]
   examples:
@@ -192,7 +192,7 @@
       or (file_opened_to_write and fd.name = /dev/net/tun and proc.exepath pmatch (scratch_directories)))
     and not run_by_administration
     and not expected_tunnel
-  output: Tunnel into the network opened | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Tunnel into the network opened | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1572]
   examples:
@@ -223,7 +223,7 @@
     program_started and (proc.name in (file_transfer_tools) or proc.name in (relay_tools))
     and proc.args icontains anyof (anonymous_services)
     and not allowed_anonymous_service
-  output: Anonymous web service used for a transfer | user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Anonymous web service used for a transfer | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1567, T1102]
   examples:

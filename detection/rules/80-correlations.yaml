@@ -37,7 +37,7 @@
         (program_started or (file_opened_to_read and fd.name pmatch (scratch_directories) and proc.script exists and fd.name = val(proc.script)))
         and not run_by_administration and not run_by_image_builder
         and not allowed_download
-  output: Downloaded file run | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Downloaded file run | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1204.002]
   examples:
@@ -71,7 +71,7 @@
         and not run_by_administration and not run_by_image_builder
         and not allowed_script_download
       by: [container.id, proc.script]
-  output: Downloaded script run | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Downloaded script run | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
   examples:
@@ -100,7 +100,7 @@
         and not run_by_administration and not run_by_image_builder
         and not allowed_download
       by: [container.id, proc.exepath]
-  output: Redirected download run | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Redirected download run | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
   examples:
@@ -125,7 +125,7 @@
         and not run_by_administration and not run_by_image_builder
         and not allowed_download
       by: [container.id, proc.script]
-  output: Redirected download run as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Redirected download run as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
   examples:
@@ -154,7 +154,7 @@
         and not run_by_administration and not run_by_image_builder
         and not allowed_shell_after_connection
       by: [proc.akey]
-  output: Shell after a connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Shell after a connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.006, T1095]
   examples:
@@ -189,7 +189,7 @@
         and not expected_port_scanner
       count: 100
       distinct: [fd.sport]
-  output: Port scan | target=%fd.sip ports=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Port scan | target=%fd.sip ports=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_discovery, T1046]
   examples:
@@ -217,7 +217,7 @@
         and not expected_host_scanner
       count: 100
       distinct: [fd.sip]
-  output: Scan for hosts | port=%fd.sport hosts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Scan for hosts | port=%fd.sport hosts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_discovery, T1018]
   examples:
@@ -242,7 +242,7 @@
     - condition: >
         connection_opened and is_improvised_relay and not fd.sip in ("127.0.0.1", "::1") and not fd.sport = 53
         and not expected_proxy
-  output: Connections relayed by unexpected program | listener=%step1.fd.name connection=%fd.name user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Connections relayed by unexpected program | listener=%step1.fd.name connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1090]
   examples:
@@ -271,7 +271,7 @@
         and not allowed_discovery
       count: 5
       distinct: [proc.name]
-  output: Several discovery commands | commands=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Several discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_discovery, T1082, T1033, T1057, T1016, T1518, T1613, T1049, T1087.001, T1069.001]
   examples:
@@ -310,7 +310,7 @@
         and not run_by_administration
         and not allowed_password_check
       count: 10
-  output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, users, mitre_credential_access, T1110.001]
   examples:
@@ -340,7 +340,7 @@
         and not allowed_mass_rename
       count: 200
       distinct: [fs.path.removed]
-  output: Many files given a new suffix | files=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Many files given a new suffix | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, filesystem, mitre_impact, T1486]
   examples:
@@ -371,7 +371,7 @@
         file_removed and fs.path.removed pmatch (scratch_directories)
         and not allowed_transient_program
       by: [container.id, fs.path.removed]
-  output: Program written, run and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Program written, run and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, process, mitre_defense_evasion, T1070.004]
   examples:
@@ -402,7 +402,7 @@
         and not allowed_service_stop
       count: 5
       distinct: [proc.args]
-  output: Several services stopped | services=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Several services stopped | services=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_impact, T1489]
   examples:
@@ -431,7 +431,7 @@
         and not allowed_account_removal
       count: 3
       distinct: [proc.args]
-  output: Several accounts removed or locked | accounts=%correlation.count user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Several accounts removed or locked | accounts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, users, mitre_impact, T1531]
   examples:
@@ -463,7 +463,7 @@
         program_started and (is_downloader or proc.name in (relay_tools))
         and not allowed_install_download
       by: [proc.akey]
-  output: Install script of a package uses the network | installation=%step1.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Install script of a package uses the network | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, T1195.002, T1195.001]
   examples:
@@ -496,7 +496,7 @@
         upload_started
         and not run_by_administration
         and not allowed_upload
-  output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
   examples:
@@ -532,7 +532,7 @@
         upload_started
         and not run_by_administration
         and not allowed_upload
-  output: Encoded or split file uploaded | preparation=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Encoded or split file uploaded | preparation=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1030, T1132.001]
   examples:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts one aggregator and one agent, triggers an alert, and shows it. Fails if a result is not as it says.
+# Starts one aggregator and one agent, triggers alerts, and shows their incident. Fails if a result is not as it says.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
@@ -146,18 +146,26 @@ trigger_correlation() {
   downloads | jq -r '"  " + .output_fields["correlation.steps"][]'
 }
 
-show_alert() {
-  local link
+# Prints the ID of the incident with the first alert.
+incident() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
+
+show_incident() {
+  local link id
+  expect incident
+  id=$(incident)
   link=$(grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log") || fail "no link in $demo/log/aggregator.log"
   cat >"$demo/env" <<SH
 export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
 SH
-  say "Try \`source $demo/env; tiercelctl alerts list\`. \`make demo-stop\` stops both programs."
+  say "Try \`source $demo/env; tiercelctl incidents list\`. \`make demo-stop\` stops both programs."
   say
   alerts | jq -r 'first.output'
   say
-  say "Web UI: $link"
+  # shellcheck disable=SC1091 # written above
+  (source "$demo/env" && tiercelctl incidents show "$id")
+  say
+  say "Web UI: ${link%%/login#*}/incidents/$id#${link#*#}"
 }
 
 prepare
@@ -166,4 +174,4 @@ start_aggregator
 start_agent
 trigger_alert
 trigger_correlation
-show_alert
+show_incident

@@ -3,4 +3,5 @@
 pub mod bench;
 pub mod benign;
 pub mod chaos;
+pub mod day;
 pub mod storm;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tiercel_loadtest::{bench, benign, chaos, storm};
+use tiercel_loadtest::{bench, benign, chaos, day, storm};
 use tiercel_tests::attacks;
 
 /// Run load and fault tests against real Tiercel programs.
@@ -25,6 +25,8 @@ enum Command {
     /// Inject faults into a cluster of three aggregators, then check that no alert was lost, invented or notified
     /// twice.
     Chaos(chaos::ChaosArguments),
+    /// Send the alerts of a realistic day at once: 50 hosts with backups, deployments and administrators, and three attacks.
+    Day(day::DayArguments),
     /// Send alerts as a synthetic agent and print the counters.
     Storm(storm::StormArguments),
     /// Run benign workloads under the default rules and count the alerts, all of which are false positives. Installs
@@ -38,6 +40,7 @@ const EXAMPLES: &str = "Examples:
   tiercel-loadtest bench --only accept --only failover
   tiercel-loadtest chaos --seed 7 --seconds 30
   tiercel-loadtest benign --minutes 10
+  tiercel-loadtest day --aggregator localhost:5050 --http-input http://localhost:2801 --certs certs
   tiercel-loadtest storm --aggregator 127.0.0.1:5050 --ca ca.pem --certificate agent-web-1.pem --key agent-web-1.key --alerts 10000";
 
 fn main() -> ExitCode {
@@ -45,6 +48,7 @@ fn main() -> ExitCode {
         Command::Attacks(arguments) => attacks::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Chaos(arguments) => chaos::run(&arguments),
+        Command::Day(arguments) => day::run(&arguments),
         Command::Storm(arguments) => storm::run(&arguments),
         Command::Benign(arguments) => benign::run(&arguments),
     };

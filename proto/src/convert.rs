@@ -1,6 +1,6 @@
 //! Conversion between alerts and their protobuf messages.
 
-use tiercel_alert::{Alert, FieldValue, LIST_DEPTH_MAX, Priority, ProcessSummary, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, Priority, ProcessSummary, Text, Timestamp};
 
 use crate::v1;
 use crate::v1::field_value::Kind;
@@ -47,6 +47,14 @@ impl From<&ProcessSummary> for v1::Process {
             command_line: process.command_line.to_string(),
             user: process.user.to_string(),
             tree: process.tree.as_deref().unwrap_or_default().to_owned(),
+            origin: process.origin.as_deref().map(|origin| match origin {
+                Origin::Login { user, address } => {
+                    v1::process::Origin::Login(v1::Login { user: user.to_string(), address: address.to_string() })
+                }
+                Origin::Service { key, name } => {
+                    v1::process::Origin::Service(v1::Service { key: key.to_string(), name: name.to_string() })
+                }
+            }),
         }
     }
 }
@@ -60,6 +68,12 @@ impl From<v1::Process> for ProcessSummary {
             command_line: message.command_line.into(),
             user: message.user.into(),
             tree: Some(message.tree).filter(|tree| !tree.is_empty()).map(Into::into),
+            origin: message.origin.map(|origin| match origin {
+                v1::process::Origin::Login(it) => {
+                    Origin::Login { user: it.user.into(), address: it.address.into() }.into()
+                }
+                v1::process::Origin::Service(it) => Origin::Service { key: it.key.into(), name: it.name.into() }.into(),
+            }),
         }
     }
 }
@@ -163,6 +177,7 @@ mod tests {
             ],
             tags: ["T1555".into(), "filesystem".into()].into_iter().collect(),
             processes: vec![ProcessSummary {
+                origin: Some(Origin::Login { user: "carol".into(), address: "192.0.2.7".into() }.into()),
                 tree: Some("7:1".into()),
                 pid: 42,
                 started_at: Timestamp(1_700_000_000_000_000_000),

@@ -16,6 +16,7 @@ pub const NAME_BYTES_MAX: usize = 1 << 10;
 /// Limits for the processes of an alert and their texts. Those of the process itself are also in its fields.
 const PROCESSES_MAX: usize = 9;
 const PROCESS_TEXT_BYTES_MAX: usize = 512;
+const ORIGIN_TEXT_BYTES_MAX: usize = 64;
 
 /// Field that lists what was truncated.
 pub const TRUNCATED_FIELD: &str = "tiercel.truncated";
@@ -48,6 +49,13 @@ impl v1::Alert {
         for process in &mut self.processes {
             for text in [&mut process.exe_path, &mut process.command_line, &mut process.user] {
                 truncate_text(text, PROCESS_TEXT_BYTES_MAX);
+            }
+            let origin = process.origin.iter_mut().flat_map(|origin| match origin {
+                v1::process::Origin::Login(login) => [&mut login.user, &mut login.address],
+                v1::process::Origin::Service(service) => [&mut service.key, &mut service.name],
+            });
+            for text in origin.chain([&mut process.tree]) {
+                truncate_text(text, ORIGIN_TEXT_BYTES_MAX);
             }
         }
         let bytes_max = ALERT_BYTES_MAX - LISTED_MAX * (NAME_BYTES_MAX + 16);

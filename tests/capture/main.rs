@@ -3,4 +3,5 @@
 mod containers;
 mod counted_load;
 mod falco_alerts;
+mod incidents;
 mod process_tree;

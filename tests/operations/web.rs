@@ -49,20 +49,45 @@ fn sources_of_the_web_ui_are_valid_and_built() {
     run(Command::new("npm").args(["test", "--silent"]));
 }
 
-#[test]
-fn web_ui_works_in_a_browser() {
+/// Starts a cluster with three users, unless a browser is missing.
+fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
     let missing = missing_tools("vitest").or_else(|| chromium().is_none().then_some("Chromium is not installed"));
     if let Some(reason) = missing {
-        return skip("web_ui_works_in_a_browser", reason);
+        skip(test, reason);
+        return None;
     }
     let scratch = Scratch::new("web").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup { members, webhook: receiver.url(), rate_per_minute: 60 };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     for (name, role) in [("operator", "admin"), ("analyst", "analyst"), ("viewer", "viewer")] {
         cluster.post(0, "/api/v1/users", &json!({ "name": name, "role": role, "password": PASSWORD })).unwrap();
     }
+    Some((scratch, pki, receiver, cluster))
+}
+
+/// With `TIERCEL_BENCH`, the cluster gets fifty days, and the load times of the pages are printed.
+#[test]
+fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
+    let Some((scratch, pki, _receiver, cluster)) = start("analyst_finds_the_attacks_of_a_day_in_a_browser", 1) else {
+        return;
+    };
+    let output = Command::new(binary("tiercel-loadtest").unwrap())
+        .args(["day", "--server-name=localhost", "--aggregator", &cluster.ingest_addresses()[0].to_string()])
+        .args(["--http-input", &format!("http://{}/", cluster.http_input_addresses()[0])])
+        .args(["--days", if std::env::var_os("TIERCEL_BENCH").is_some() { "50" } else { "1" }, "--certs"])
+        .arg(scratch.join("pki"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let days = String::from_utf8(output.stdout).unwrap();
+    run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", days.lines().next().unwrap()));
+}
+
+#[test]
+fn web_ui_works_in_a_browser() {
+    let Some((scratch, pki, _receiver, cluster)) = start("web_ui_works_in_a_browser", 3) else { return };
     // The agent replays an attack, and receives further events from the pages' test.
     let audit_webhook = free_address().unwrap();
     let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
@@ -72,6 +97,13 @@ fn web_ui_works_in_a_browser() {
         config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
     })
     .unwrap();
+    run(browser_tests("pages", &cluster, &pki)
+        .env("TIERCEL_AUDIT_WEBHOOK", format!("http://{audit_webhook}/k8s-audit"))
+        .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key")));
+}
+
+/// Returns the command that runs a file of `tests/browser`.
+fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
     let members = (0..cluster.len()).map(|position| {
         json!({
             "url": format!("https://{}", cluster.api_addresses()[position]),
@@ -80,18 +112,18 @@ fn web_ui_works_in_a_browser() {
         })
     });
     let client = pki.issue(Role::Client, "web").unwrap();
-    run(Command::new("npm")
-        .args(["test", "--silent"])
+    let mut command = Command::new("npm");
+    command
+        .args(["test", "--silent", &format!("tests/browser/{file}.test.ts")])
         .env("TIERCEL_MEMBERS", Value::from_iter(members).to_string())
-        .env("TIERCEL_AUDIT_WEBHOOK", format!("http://{audit_webhook}/k8s-audit"))
         .env("TIERCEL_PASSWORD", PASSWORD)
         .env("TIERCEL_PICTURES", Path::new(env!("CARGO_TARGET_TMPDIR")).join("web"))
         .env("TIERCELCTL", binary("tiercelctl").unwrap())
         .env("TIERCEL_CA", client.ca)
         .env("TIERCEL_CERT", client.certificate)
         .env("TIERCEL_KEY", client.key)
-        .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key"))
-        .env("CHROMIUM", chromium().unwrap()));
+        .env("CHROMIUM", chromium().unwrap());
+    command
 }
 
 /// Runs a case of `tests/oidc/cases.mjs` against an aggregator with these keys in `api.oidc`.

@@ -69,6 +69,9 @@ impl Api {
     /// Adds those of the alerts that exist and match the filter. The history of this node comes first: it works without the
     /// database, which gets the alerts later. Call it where blocking is permitted.
     fn find_alerts(&self, ids: &[AlertId], filter: &Filter, found: &mut Vec<HistoryAlert>) -> Result<(), HistoryError> {
+        if ids.is_empty() {
+            return Ok(());
+        }
         found.extend(self.history.backend().find(ids, filter)?);
         let is_missing = |id: &AlertId| found.iter().all(|alert| alert.alert_id != *id);
         let missing: Vec<AlertId> = ids.iter().copied().filter(is_missing).collect();

@@ -15,8 +15,9 @@ use crate::server::body::body;
 use crate::server::endpoint::{Endpoint, route};
 use crate::server::{openapi, readiness};
 use crate::v1::{
-    action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config, explain, export, findings,
-    notes, notifications, processes, receivers, revocations, rules, search, session, sso, status, stream, users, views,
+    action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config, exceptions, explain,
+    export, findings, incidents, notes, notifications, processes, queue, receivers, revocations, rules, search,
+    session, sso, status, stream, users, views,
 };
 use crate::{ApiError, auth};
 
@@ -38,6 +39,7 @@ pub(crate) fn v1() -> Vec<Endpoint> {
     let tags = [
         ("alerts", alerts()),
         ("findings", findings()),
+        ("incidents", incidents()),
         ("notifications", notifications()),
         ("agents", agents()),
         ("rules", rules()),
@@ -75,6 +77,19 @@ fn findings() -> Vec<Endpoint> {
     ]
 }
 
+fn incidents() -> Vec<Endpoint> {
+    let all = [
+        route(GET, "/queue", "Get queue", Read, queue::show),
+        route(GET, "/incidents", "List incidents", Read, incidents::list).paged(),
+        route(GET, "/incidents/{id:.+}/artifacts", "List incident artifacts", Read, incidents::list_artifacts),
+        route(GET, "/incidents/{id:.+}/export", "Export incident", Read, incidents::export),
+        route(POST, "/incidents/{id:.+}/status", "Set status of incident", Acknowledge, incidents::set_status),
+        // After the longer paths, which its ID would match too.
+        route(GET, "/incidents/{id:.+}", "Get incident", Read, incidents::show),
+    ];
+    all.map(Endpoint::obeying_scope).into()
+}
+
 fn notifications() -> Vec<Endpoint> {
     vec![
         route(GET, "/notifications", "List notifications", Read, notifications::list),
@@ -108,6 +123,11 @@ fn rules() -> Vec<Endpoint> {
     vec![
         route(GET, "/rules", "List rules", Read, rules::list),
         route(GET, "/rules/{name}", "Get rule", Read, rules::show),
+        route(GET, "/exceptions", "List exceptions", Read, exceptions::list),
+        route(POST, "/exceptions", "Propose exception", Acknowledge, exceptions::propose),
+        route(POST, "/exceptions/preview", "Preview exception", Read, exceptions::preview),
+        route(POST, "/exceptions/{id}/accept", "Accept exception", ManageRules, exceptions::accept),
+        route(DELETE, "/exceptions/{id}", "Remove exception", ManageRules, exceptions::remove),
         route(GET, "/rule-bundles", "List bundles", Read, bundles::list),
         route(POST, "/rule-bundles", "Push bundle", ManageRules, bundles::push),
         route(GET, "/rule-bundles/{version}/diff", "Get bundle diff", Read, bundles::diff),

@@ -251,9 +251,11 @@ pub fn records(count: u64) -> Vec<Record> {
                 inhibitions: Arc::from([]),
                 body: v1::Alert::from(&alert).encode_to_vec().into(),
                 processes: Vec::new().into(),
+                incident: None,
             },
             outcome: AlertOutcome::Notified { receivers: Arc::from(["audit".into()]) },
             seen: 1,
+            incident: None,
         }
     };
     (1..=count).map(record).collect()

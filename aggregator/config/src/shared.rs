@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message as _;
-use tiercel_alert::{Alert, Identity, Text};
+use tiercel_alert::{Alert, Identity, ProcessSummary, Tactics, Text};
 use tiercel_config::Part;
 use tiercel_notify::{InstrumentedNotifier, Receivers};
 use tiercel_proto::{ConvertError, v1};
-use tiercel_state::{InhibitRule, Policy, Route, Sender, SenderKind, StoredAlert, Targets, UnixMillis};
+use tiercel_state::{IncidentLabels, InhibitRule, Policy, Route, Sender, SenderKind, StoredAlert, Targets, UnixMillis};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -96,10 +96,14 @@ impl SharedConfig {
         let alert = Alert::try_from(message)?;
         // The address of a client of the HTTP input says little: Falco may send through a proxy.
         let is_named = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
-        let Identity { resource, fingerprint, spread_key } =
-            alert.identity(sender.kind.name(), if is_named { &sender.name } else { "" });
+        let (kind, name) = (sender.kind.name(), if is_named { &*sender.name } else { "" });
+        let Identity { resource, fingerprint, spread_key } = alert.identity(kind, name);
         let inhibitions = self.inhibit_rules.iter().filter_map(|rule| rule.evaluate(&alert, sender.kind)).collect();
-        let Targets { receivers, muted_by } = self.route.targets(&alert, now);
+        let Targets { receivers, muted_by, with_incidents } = self.route.targets(&alert, now);
+        let encoded = processes.encode_to_vec();
+        let process = processes.processes.into_iter().next().map(ProcessSummary::from);
+        let labels = |scope| IncidentLabels { scope, tactics: Tactics::of(alert.tactics()), receivers: with_incidents };
+        let incident = alert.scope(kind, name, process.as_ref()).map(labels).map(Arc::new);
         Ok(StoredAlert {
             sender,
             resource,
@@ -112,7 +116,8 @@ impl SharedConfig {
             rule: alert.rule,
             hostname: alert.hostname,
             body: body.into(),
-            processes: processes.encode_to_vec().into(),
+            processes: encoded.into(),
+            incident,
         })
     }
 

@@ -304,6 +304,8 @@ struct Inherited {
     wait: TimeSpan,
     interval: TimeSpan,
     repeat: TimeSpan,
+    /// `None` depends on the kind of the receiver.
+    incidents: Option<bool>,
 }
 
 fn root_route(raw: Located<RawRoute>, definitions: &Definitions<'_>, document: &mut Document) -> Route {
@@ -322,6 +324,7 @@ fn root_route(raw: Located<RawRoute>, definitions: &Definitions<'_>, document: &
         wait: GROUP_WAIT_DEFAULT,
         interval: GROUP_INTERVAL_DEFAULT,
         repeat: REPEAT_INTERVAL_DEFAULT,
+        incidents: None,
     };
     route(raw, &defaults, 0, definitions, document)
 }
@@ -351,6 +354,7 @@ fn route(
         wait: document.in_range(raw.group_wait, ..=LONGEST, parent.wait),
         interval: document.in_range(raw.group_interval, WINDOWS, parent.interval),
         repeat: document.in_range(raw.repeat_interval, WINDOWS, parent.repeat),
+        incidents: raw.incidents.or(parent.incidents),
     };
     let children = raw.routes.into_iter().map(|child| route(child, &own, depth + 1, definitions, document)).collect();
     Route {
@@ -364,6 +368,7 @@ fn route(
             interval_ms: milliseconds(own.interval),
             repeat_interval_ms: milliseconds(own.repeat),
         }),
+        incidents: own.incidents.unwrap_or_else(|| definitions.receivers.receivers.is_for_people(&own.receiver)),
         receiver: own.receiver,
         continue_matching: raw.r#continue,
         children,

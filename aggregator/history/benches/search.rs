@@ -150,6 +150,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         _ => AlertOutcome::NoRoute,
     };
     Record {
+        incident: None,
         id: AlertId {
             spool: SpoolId([7; 16]),
             generation: Generation(1),
@@ -166,6 +167,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
             resource: alert.hostname.clone(),
             fingerprint: (rule * 1_000 + host) as u128,
             spread_key: 0,
+            incident: None,
             targets: Arc::from([]),
             muted_by: None,
             inhibitions: Arc::from([]),

@@ -125,7 +125,7 @@ impl Converter {
             let OldRow { key, number, alert_id, fingerprint, seen, sender, body, processes, .. } = row;
             let cursor = ArchiveCursor { received_at: UnixMillis(key.0), log_index: key.1, offset: key.2, number };
             let outcome = row.outcome.to_outcome();
-            let row = Row { cursor, alert_id, fingerprint, seen, sender, outcome, body, processes };
+            let row = Row { cursor, alert_id, fingerprint, incident: None, seen, sender, outcome, body, processes };
             let last = self.writer.span();
             if !keys.contains(&key) || cursor <= last.through {
                 return None;

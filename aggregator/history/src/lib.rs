@@ -32,6 +32,7 @@ use std::time::{Instant, SystemTime};
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
+pub use backend::tallies::{FindingCounts, IncidentCounts, Occurrences};
 pub use block::columns::{FindingState, FindingStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use error::HistoryError;

@@ -21,13 +21,15 @@ pub struct Query {
     pub after: Option<Cursor>,
     /// Only alerts older than this position, usually `next_cursor` of the previous page.
     pub cursor: Option<Cursor>,
+    /// Whether a page begins with the oldest alert. Its `next_cursor` is then `after` of the next query.
+    pub is_oldest_first: bool,
     /// Maximum number of alerts.
     pub limit: usize,
     /// Stops the search when the client is gone.
     pub cancelled: Arc<AtomicBool>,
 }
 
-/// A page of results, newest first.
+/// A page of results, in the order of the query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
     pub alerts: Vec<HistoryAlert>,

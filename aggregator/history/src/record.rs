@@ -26,6 +26,7 @@ pub(crate) struct Row {
     pub(crate) cursor: ArchiveCursor,
     pub(crate) alert_id: AlertId,
     pub(crate) fingerprint: u128,
+    pub(crate) incident: Option<AlertId>,
     pub(crate) seen: u64,
     pub(crate) sender: Sender,
     pub(crate) outcome: AlertOutcome,
@@ -37,17 +38,46 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new(log_index: u64, offset: u32, record: Record) -> Self {
-        let Record { id: alert_id, number, received_at, alert, outcome, seen } = record;
+        let Record { id: alert_id, number, received_at, alert, outcome, seen, incident } = record;
         let cursor = ArchiveCursor { received_at, log_index, offset, number };
         let (fingerprint, sender) = (alert.fingerprint, alert.sender);
-        Self { cursor, alert_id, fingerprint, seen, sender, outcome, body: alert.body, processes: alert.processes }
+        Self {
+            cursor,
+            alert_id,
+            fingerprint,
+            incident,
+            seen,
+            sender,
+            outcome,
+            body: alert.body,
+            processes: alert.processes,
+        }
     }
 
     pub(crate) fn of_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
-        let ArchiveAlert { alert_id, fingerprint: Fingerprint(fingerprint), seen, outcome, sender, alert, .. } = alert;
+        let ArchiveAlert {
+            alert_id,
+            fingerprint: Fingerprint(fingerprint),
+            incident,
+            seen,
+            outcome,
+            sender,
+            alert,
+            ..
+        } = alert;
         let mut message = v1::Alert::from(&*alert);
         let processes = v1::AlertProcesses { processes: std::mem::take(&mut message.processes) }.encode_to_vec().into();
-        Self { cursor, alert_id, fingerprint, seen, sender, outcome, body: message.encode_to_vec().into(), processes }
+        Self {
+            cursor,
+            alert_id,
+            fingerprint,
+            incident,
+            seen,
+            sender,
+            outcome,
+            body: message.encode_to_vec().into(),
+            processes,
+        }
     }
 
     /// Bytes before compression.
@@ -182,6 +212,8 @@ pub struct HistoryAlert {
     /// Position in the history.
     pub cursor: Cursor,
     pub fingerprint: Fingerprint,
+    /// The record of its scope, which may have become an incident.
+    pub incident: Option<AlertId>,
     /// Who sent the alert.
     pub sender: Sender,
     /// Number of alerts of the finding in its deduplication window, including this one.
@@ -205,6 +237,7 @@ impl HistoryAlert {
             log_index: self.cursor.position.log_index,
             log_offset: self.cursor.position.offset,
             fingerprint: self.fingerprint,
+            incident: self.incident,
             seen: self.seen,
             outcome: self.outcome,
             sender: self.sender,
@@ -220,6 +253,7 @@ impl From<ArchiveAlert> for HistoryAlert {
             alert_id: archived.alert_id,
             cursor: Cursor { received_at: archived.received_at, position },
             fingerprint: archived.fingerprint,
+            incident: archived.incident,
             sender: archived.sender,
             seen: archived.seen,
             outcome: archived.outcome,
@@ -243,6 +277,7 @@ pub(crate) enum StoredOutcome<'a> {
     Acknowledged(&'a str),
     Inhibited(AlertId),
     Muted(&'a str),
+    Expected(&'a str),
 }
 
 impl<'a> StoredOutcome<'a> {
@@ -256,6 +291,7 @@ impl<'a> StoredOutcome<'a> {
             AlertOutcome::Acknowledged { by } => Self::Acknowledged(by),
             AlertOutcome::Inhibited { by } => Self::Inhibited(*by),
             AlertOutcome::Muted { by } => Self::Muted(by),
+            AlertOutcome::Expected { by } => Self::Expected(by),
         }
     }
 
@@ -271,6 +307,7 @@ impl<'a> StoredOutcome<'a> {
             Self::Acknowledged(by) => AlertOutcome::Acknowledged { by: (*by).into() },
             Self::Inhibited(by) => AlertOutcome::Inhibited { by: *by },
             Self::Muted(by) => AlertOutcome::Muted { by: (*by).into() },
+            Self::Expected(by) => AlertOutcome::Expected { by: (*by).into() },
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Searches: reads the columns of the history from the newest alert to the oldest.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ use tokio::sync::Semaphore;
 use crate::backend::{Backend, Resolution, Visit};
 use crate::block::columns::Part;
 use crate::block::{Block, id_hash};
-use crate::record::Span;
+use crate::record::{Key, Span};
 use crate::store::Store;
 use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query};
 
@@ -64,6 +65,24 @@ impl Backend for Store {
         Ok(found)
     }
 
+    fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError> {
+        let wanted: BTreeSet<Key> = positions.iter().map(|position| position.key()).collect();
+        let keys = |(oldest, newest)| Cursor::from(oldest).key()..=Cursor::from(newest).key();
+        let mut blocks = self.blocks();
+        blocks.retain(|block| block.summary.ends.is_some_and(|ends| wanted.range(keys(ends)).next().is_some()));
+        let mut found = Vec::new();
+        for block in blocks {
+            let alerts = block.read(|reader| {
+                let part = reader.part(&[])?;
+                let rows: Vec<u32> =
+                    (0..).zip(&part.keys).filter(|(_, key)| wanted.contains(key)).map(|(row, _)| row).collect();
+                reader.alerts_of(part, &rows)
+            })?;
+            found.extend(alerts.into_iter().flatten().map(|(_, alert)| HistoryAlert::from(alert)));
+        }
+        Ok(found)
+    }
+
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError> {
         Ok(self.blocks().iter().find_map(|block| block.summary.ends).map(|(oldest, _)| oldest.received_at))
     }
@@ -98,15 +117,23 @@ impl Store {
         let blocks = self.blocks();
         let mut alerts: Vec<HistoryAlert> = Vec::new();
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
-            let rows = &rows[rows.len().saturating_sub(query.limit - alerts.len())..];
+            let count = rows.len().min(query.limit - alerts.len());
+            let rows = if query.is_oldest_first { &rows[..count] } else { &rows[rows.len() - count..] };
             if !rows.is_empty() {
-                let found = block.read(|reader| reader.alerts_of(part, rows))?;
-                alerts.extend(found.into_iter().flatten().rev().map(|(_, alert)| alert.into()));
+                let mut found = block.read(|reader| reader.alerts_of(part, rows))?.unwrap_or_default();
+                if !query.is_oldest_first {
+                    found.reverse();
+                }
+                alerts.extend(found.into_iter().map(|(_, alert)| alert.into()));
             }
             Ok(if alerts.len() < query.limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         let next_cursor = alerts.last().filter(|_| alerts.len() >= query.limit).map(|it| it.cursor).or(stopped_at);
-        let missing = self.missing_in(&blocks, &Query { after: next_cursor.or(query.after), ..query.clone() });
+        let searched = match query.is_oldest_first {
+            true => Query { cursor: next_cursor.or(query.cursor), ..query.clone() },
+            false => Query { after: next_cursor.or(query.after), ..query.clone() },
+        };
+        let missing = self.missing_in(&blocks, &searched);
         let head = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest.into());
         Ok(Page { alerts, next_cursor, head, missing })
     }
@@ -124,7 +151,7 @@ fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
 }
 
-/// Calls `visit` with the matching rows of each block, newest block first, until it breaks. Returns where the search stopped
+/// Calls `visit` with the matching rows of each block, in the order of the query, until it breaks. Returns where the search stopped
 /// because it was cancelled or took longer than `time_max`. It reads at least one block.
 fn search(
     blocks: &[Arc<Block>],
@@ -137,9 +164,10 @@ fn search(
     let names: Vec<_> = query.filter.columns().chain(columns.iter().copied()).collect();
     let wanted = blocks.iter().rev().filter_map(|block| {
         let (oldest, newest) = block.summary.ends?;
-        (!query.is_before(newest.into()) && !query.is_after(oldest.into())).then_some((block, Cursor::from(oldest)))
+        let last = Cursor::from(if query.is_oldest_first { newest } else { oldest });
+        (!query.is_before(newest.into()) && !query.is_after(oldest.into())).then_some((block, last))
     });
-    let wanted: &[_] = &wanted.collect::<Vec<_>>();
+    let wanted: &[_] = &if query.is_oldest_first { Vec::from_iter(wanted.rev()) } else { Vec::from_iter(wanted) };
     let read = &|block: &Block| {
         block.read(|reader| {
             let part = reader.part(&names)?;
@@ -155,7 +183,7 @@ fn search(
             results
         };
         let threads: Vec<_> = (0..THREADS.min(wanted.len())).map(start).collect();
-        for ((block, oldest), results) in wanted.iter().zip(threads.iter().cycle()) {
+        for ((block, last), results) in wanted.iter().zip(threads.iter().cycle()) {
             // A panic of the thread ends the process, see `profile.release`.
             if let Some((rows, part)) = results.recv().unwrap_or(Ok(None))?
                 && visit(block, part, rows)?.is_break()
@@ -163,7 +191,7 @@ fn search(
                 break;
             }
             if query.cancelled.load(Ordering::Relaxed) || started.elapsed() > time_max {
-                return Ok(Some(*oldest));
+                return Ok(Some(*last));
             }
         }
         Ok(None)

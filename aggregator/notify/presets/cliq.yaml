@@ -1,12 +1,13 @@
 about: Posts to a channel of Zoho Cliq. The URL contains the token of the webhook.
 api: https://www.zoho.com/cliq/help/restapi/v2/
+people: true
 markup: markdown
 body: |
   {
-    "text": {{ title | shorten(4000) }},
+    "text": {{ (title ~ "\n" ~ summary) | shorten(4000) }},
     "bot": {"name": "Tiercel"},
     "slides": [
-      {"type": "text", "data": {{ text | shorten(4000) }}},
+      {"type": "text", "data": {{ [advice, text] | select | join("\n\n") | shorten(4000) }}},
       {"type": "table", "data": {
         "headers": ["field", "value"],
         "rows": [

@@ -1,5 +1,6 @@
 about: Posts to a channel of Discord.
 api: https://discord.com/developers/docs/resources/webhook#execute-webhook
+people: true
 markup: markdown
 options:
   username: {about: Name of the sender., default: Tiercel}
@@ -11,7 +12,7 @@ body: |
     "embeds": [{
       "title": {{ title | shorten(250) }},
       {% if link %}"url": {{ link }},{% endif %}
-      "description": {{ text | shorten(2000) }},
+      "description": {{ [summary, advice, text] | select | join("\n\n") | shorten(2000) }},
       "color": {{ color | color_number }},
       "timestamp": {{ time }},
       "fields": [

@@ -1,5 +1,6 @@
 about: Posts to a space of Google Chat.
 api: https://developers.google.com/workspace/chat/quickstart/webhooks
+people: true
 # The same finding continues its thread.
 query: {messageReplyOption: REPLY_MESSAGE_FALLBACK_TO_NEW_THREAD}
 # Google Chat accepts 32,000 bytes.
@@ -12,11 +13,12 @@ body: |
         "header": {"title": {{ title | escape_html | shorten_bytes(500) }}, "subtitle": {{ time }}},
         "sections": [{
           "widgets": [
-            {"textParagraph": {"text": {{ text | escape_html | shorten_bytes(8000) }}}}
+            {"textParagraph": {"text": {{ summary | escape_html | shorten_bytes(3000) }}}},
+            {% if links %}{"buttonList": {"buttons": [{% for link in links %}{"text": {{ link.text }}, "onClick": {"openLink": {"url": {{ link.url }}}}}{% if not loop.last %},{% endif %}{% endfor %}]}},{% endif %}
+            {"textParagraph": {"text": {{ [advice, text] | select | join("\n\n") | escape_html | shorten_bytes(5000) }}}}
             {% for field in fields[:30] %}
             , {"decoratedText": {"topLabel": {{ field.name | escape_html }}, "text": {{ field.value | escape_html | shorten_bytes(500) }}, "wrapText": true}}
             {% endfor %}
-            {% if links %}, {"buttonList": {"buttons": [{% for link in links %}{"text": {{ link.text }}, "onClick": {"openLink": {"url": {{ link.url }}}}}{% if not loop.last %},{% endif %}{% endfor %}]}}{% endif %}
           ]
         }]
       }

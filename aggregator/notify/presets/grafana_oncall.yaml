@@ -1,5 +1,6 @@
 about: Creates an alert in Grafana OnCall, through an integration of type "Webhook".
 api: https://grafana.com/docs/oncall/latest/configure/integrations/references/webhook/
+people: true
 markup: markdown
 body: |
   {
@@ -7,7 +8,7 @@ body: |
     "title": {{ title }},
     "state": {{ "ok" if event == "resolved" else "alerting" }},
     {% if link %}"link_to_upstream_details": {{ link }},{% endif %}
-    "message": {{ text }}
+    "message": {{ [summary, advice, text] | select | join("\n\n") }}
   }
 update: {on: [resolved]}
 example: "url_file: /etc/tiercel/secrets/oncall-url"

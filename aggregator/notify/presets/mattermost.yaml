@@ -1,5 +1,6 @@
 about: Posts to a channel of Mattermost through an incoming webhook.
 api: https://developers.mattermost.com/integrate/webhooks/incoming/
+people: true
 markup: markdown
 options:
   username: {about: Name of the sender., default: Tiercel}
@@ -8,11 +9,11 @@ body: |
   {
     "username": {{ options.username }},
     {% if options.channel %}"channel": {{ options.channel }},{% endif %}
-    "text": {{ (title | mute_mentions) ~ "\n" ~ (links | format_links("[{text}]({url})")) }},
+    "text": {{ (title | mute_mentions) ~ "\n" ~ (summary | mute_mentions | shorten(2000)) ~ "\n" ~ (links | format_links("[{text}]({url})")) }},
     "attachments": [{
       "fallback": {{ text | mute_mentions | shorten(2000) }},
       "color": {{ color }},
-      "text": {{ text | mute_mentions | shorten(7000) }},
+      "text": {{ [advice, text] | select | join("\n\n") | mute_mentions | shorten(7000) }},
       "fields": [
         {% for field in fields[:30] %}
         {"title": {{ field.key | mute_mentions }}, "value": {{ field.value | mute_mentions | shorten(1000) }}, "short": {{ field.short }}}{% if not loop.last %},{% endif %}

@@ -1,5 +1,6 @@
 about: Sends a push notification through ntfy.
 api: https://docs.ntfy.sh/publish/#publish-as-json
+people: true
 options:
   topic: {about: Topic. On public servers everybody who knows it can read it.}
 url: https://ntfy.sh/
@@ -8,7 +9,7 @@ body: |
   {
     "topic": {{ options.topic }},
     "title": {{ title | shorten(250) }},
-    "message": {{ text | shorten_bytes(4000) }},
+    "message": {{ [summary, advice, text] | select | join("\n\n") | shorten_bytes(4000) }},
     {% if link %}"click": {{ link }},{% endif %}
     "actions": [{% for link in links[:3] %}{"action": "view", "label": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}],
     "tags": [{{ priority | lower }}],

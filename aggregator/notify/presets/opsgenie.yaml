@@ -1,5 +1,6 @@
 about: "Creates an alert in Opsgenie. Further notifications of the same finding raise its count. It is acknowledged and closed with the finding. European accounts: set `url` to https://api.eu.opsgenie.com/v2/alerts."
 api: https://docs.opsgenie.com/docs/alert-api
+people: true
 options:
   api_key: {about: Key of an API integration., secret: true}
 url: https://api.opsgenie.com/v2/alerts
@@ -9,7 +10,7 @@ body: |
     {% if event != "alert" %}"source": "Tiercel", "note": {{ status | escape_html | shorten(25000) }}{% else %}
     "message": {{ title | shorten(130) }},
     "alias": {{ key }},
-    "description": {{ text | escape_html | shorten(15000) }},
+    "description": {{ [summary, advice, text] | select | join("\n\n") | escape_html | shorten(15000) }},
     "entity": {{ hostname | shorten(500) }},
     "source": "Tiercel",
     "tags": [{% for tag in tags[:20] %}{{ tag | shorten(50) }}{% if not loop.last %},{% endif %}{% endfor %}],

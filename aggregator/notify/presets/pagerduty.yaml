@@ -1,5 +1,6 @@
-about: "Triggers an incident in PagerDuty. Further notifications of the same finding belong to the same incident, which is acknowledged and resolved with the finding. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
+about: "Triggers an incident in PagerDuty. Further findings of the same attack belong to it unless they are more severe, and it is acknowledged and resolved with them. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
 api: https://developer.pagerduty.com/docs/send-alert-event
+people: true
 options:
   routing_key: {about: Integration key of the service (Events API v2)., secret: true}
   webhook_secret: {about: "Secret of a webhook subscription (V3) for the events `incident.acknowledged` and `incident.resolved`, with the URL `/api/v1/receivers/NAME/incidents` of an aggregator: what people do in PagerDuty then happens to the finding too. PagerDuty must be able to reach it, for example through a proxy.", secret: true, default: ""}
@@ -14,13 +15,13 @@ body: |
     {% if link %}"client_url": {{ link }},{% endif %}
     "links": [{% for link in links %}{"href": {{ link.url }}, "text": {{ link.text }}}{% if not loop.last %},{% endif %}{% endfor %}],
     "payload": {
-      "summary": {{ title | shorten(1024) }},
+      "summary": {{ (title ~ ". " ~ (summary | replace("\n", " "))) | shorten(1024) }},
       "source": {{ hostname | default("tiercel", true) }},
       "severity": {{ {"Error": "error", "Warning": "warning", "Notice": "warning", "Informational": "info", "Debug": "info"}[priority] | default("critical") }},
       "timestamp": {{ time }},
       "class": {{ rule }},
       "custom_details": {
-        "output": {{ text | shorten(20000) }}
+        "summary": {{ summary }}, {% if advice %}"advice": {{ advice }}, {% endif %}"output": {{ text | shorten(20000) }}
         {% for field in fields %}, {{ field.name }}: {{ field.value | shorten(2000) }}{% endfor %}
       }
     }

@@ -1,11 +1,12 @@
 about: Creates an incident in Splunk On-Call (VictorOps), through its REST endpoint.
 api: https://help.victorops.com/knowledge-base/rest-endpoint-integration-guide/
+people: true
 body: |
   {
     "message_type": {{ {"acknowledged": "ACKNOWLEDGEMENT", "resolved": "RECOVERY"}[event] | default({"Warning": "WARNING", "Notice": "INFO", "Informational": "INFO", "Debug": "INFO"}[priority]) | default("CRITICAL") }},
     "entity_id": {{ key }},
     "entity_display_name": {{ title }},
-    "state_message": {{ text | shorten(15000) }},
+    "state_message": {{ [summary, advice, text] | select | join("\n\n") | shorten(15000) }},
     "monitoring_tool": "Tiercel"
   }
 error: "{{ text if response.result == 'failure' }}"

@@ -1,5 +1,6 @@
 about: Posts an Adaptive Card to a channel of Microsoft Teams. Create a workflow with the trigger "When a Teams webhook request is received".
 api: https://learn.microsoft.com/en-us/power-automate/teams/send-a-message-in-teams
+people: true
 markup: markdown
 # Teams rejects messages above 28 KiB.
 body: |
@@ -15,14 +16,18 @@ body: |
         "body": [
           {"type": "TextBlock", "size": "Medium", "weight": "Bolder", "wrap": true, "text": {{ title | shorten_bytes(500) }},
            "color": {{ {"Notice": "accent", "Informational": "default", "Debug": "default", "Warning": "warning"}[priority] | default("attention") }}},
-          {"type": "TextBlock", "wrap": true, "text": {{ text | shorten_bytes(8000) }}},
+          {"type": "TextBlock", "wrap": true, "text": {{ summary | replace("\n", "\n\n") | shorten_bytes(4000) }}},
+          {% if links %}{"type": "ActionSet", "actions": [{% for link in links %}{"type": "Action.OpenUrl", "title": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}]},{% endif %}
+          {% if advice %}{"type": "TextBlock", "wrap": true, "text": {{ advice | shorten_bytes(600) }}},{% endif %}
+          {"type": "TextBlock", "wrap": true, "isSubtle": true, "size": "Small", "separator": true, "text": {{ text | shorten_bytes(4000) }}}
+        ],
+        "actions": [{"type": "Action.ShowCard", "title": "Fields", "card": {"type": "AdaptiveCard", "body": [
           {"type": "FactSet", "facts": [
             {% for field in fields[:30] %}
-            {"title": {{ field.name }}, "value": {{ field.value | shorten_bytes(450) }}}{% if not loop.last %},{% endif %}
+            {"title": {{ field.name }}, "value": {{ field.value | shorten_bytes(400) }}}{% if not loop.last %},{% endif %}
             {% endfor %}
           ]}
-        ]
-        , "actions": [{% for link in links %}{"type": "Action.OpenUrl", "title": {{ link.text }}, "url": {{ link.url }}}{% if not loop.last %},{% endif %}{% endfor %}]
+        ]}}]
       }
     }]
   }

@@ -1,5 +1,6 @@
 about: Sends a message to a chat, group or channel of Telegram. A finding has one message, which is updated.
 api: https://core.telegram.org/bots/api#sendmessage
+people: true
 options:
   token: {about: Token of the bot., secret: true}
   chat_id: {about: "ID of the chat, such as -1001234567890, or @channel."}
@@ -13,9 +14,10 @@ body: |
     {% elif options.thread_id %}"message_thread_id": {{ options.thread_id | int }},{% endif %}
     "parse_mode": "HTML",
     "link_preview_options": {"is_disabled": true},
-    "text": {{ (title | escape_html | shorten(300)) ~ "\n\n" ~ (text | escape_html | shorten(3000))
-      ~ ("\n\n" ~ (status | escape_html | shorten(300)) if status else "")
-      ~ "\n\n" ~ (links | format_links("<a href=\"{url}\">{text}</a>")) }}
+    "text": {{ (title | escape_html | shorten(300)) ~ "\n" ~ (summary | escape_html | shorten(1500))
+      ~ "\n\n" ~ (links | format_links("<a href=\"{url}\">{text}</a>"))
+      ~ ("\n\n" ~ ((status or advice) | escape_html | shorten(300)) if status or advice else "")
+      ~ "\n\n" ~ (text | escape_html | shorten(1500)) }}
   }
 error: "{{ response.description if response.ok == false }}"
 update:

@@ -86,6 +86,7 @@ fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     fields.sort_by(|(left, _), (right, _)| left.cmp(right));
     (alert.hostname, alert.tags) = ("tiercel".into(), ["test".into()].into());
     ArchiveAlert {
+        incident: None,
         alert_id: AlertId { spool: SpoolId(Uuid::new_v4().into_bytes()), ..first.alert_id },
         received_at: now,
         log_index: 0,

@@ -25,6 +25,8 @@ fn notification(content: Content) -> Notification {
         reference: None,
         thread: None,
         link_key: None,
+        incident: None,
+        advice: None,
         content,
     }
 }
@@ -86,6 +88,7 @@ pub(super) fn summary() -> Notification {
         hosts: [("web-1", 34), ("web-2", 1200)].map(|(name, alerts)| host(name, alerts)).into(),
         alerts_of_other_hosts: 0,
         samples: vec![alert_id(1), alert_id(2)],
+        examples: vec!["cat /etc/shadow".to_owned()],
     }))
 }
 
@@ -106,6 +109,7 @@ pub(super) fn archived(sequence: u64) -> tiercel_state::ArchiveAlert {
         log_index: 7,
         log_offset: u32::try_from(sequence).unwrap_or_default(),
         fingerprint,
+        incident: None,
         seen: 1,
         outcome,
         sender,

@@ -25,6 +25,9 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     /// Supported modes, the default first.
     const MODES: &'static [Mode] = &[Mode::Notify];
 
+    /// Whether people read its messages, not programs. Routes then send one thread for an incident.
+    const IS_FOR_PEOPLE: bool = false;
+
     /// Builds the receiver in one of its modes. Reads files, but opens no connection.
     fn build(self, shared: Self::Shared, context: &Context<'_>) -> Result<BuiltReceiver, OptionError>;
 }
@@ -36,6 +39,9 @@ pub(crate) trait Kind: Sync {
 
     /// Supported modes, the default first.
     fn modes(&self) -> &[Mode];
+
+    /// See [`ReceiverConfig::IS_FOR_PEOPLE`].
+    fn is_for_people(&self) -> bool;
 
     /// Builds a receiver, or reports the errors in its section.
     fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver>;

@@ -95,9 +95,9 @@ pub fn build(document: &mut Document, entries: &[Section], external_url: Option<
         }
         let built = build_entry(document, entry, &name, mode, external_url);
         if let Some((kind, _)) = &built {
-            receivers.set_kind(&name.value, kind);
+            receivers.set_kind(&name.value, kind.name(), kind.is_for_people());
         }
-        match built.map(|(_, receiver)| receiver) {
+        match built.and_then(|(_, receiver)| receiver) {
             Some(BuiltReceiver::Notifier(notifier)) => {
                 if let Some(matcher) = matchers.iter().flatten().next() {
                     document.error(matcher, "only archives have `matchers`; move them to a route with this receiver");
@@ -139,13 +139,14 @@ fn check_fields(document: &mut Document, entry: &Section) {
     }
 }
 
+/// Returns the kind also if the receiver cannot be built, because all members have to route alike.
 fn build_entry(
     document: &mut Document,
     entry: &Section,
     name: &Located<String>,
     mode: Option<Located<Mode>>,
     external_url: Option<&str>,
-) -> Option<(&'static str, BuiltReceiver)> {
+) -> Option<(&'static dyn Kind, Option<BuiltReceiver>)> {
     let mut sections: BTreeMap<String, Section> = document.read(entry)?;
     sections.retain(|key, _| !COMMON_KEYS.contains(&key.as_str()));
     let known: Vec<&str> = COMMON_KEYS.into_iter().chain(kinds().map(Kind::name)).collect();
@@ -165,7 +166,7 @@ fn build_entry(
         document.error(mode, format!("`{}` does not support this mode; remove `mode`", kind.name()));
     }
     let mode = mode.map(|mode| mode.value).or(kind.modes().first().copied())?;
-    Some((kind.name(), kind.build(document, section, &Context { mode, external_url })?))
+    Some((kind, kind.build(document, section, &Context { mode, external_url })))
 }
 
 impl<C: ReceiverConfig> Kind for Coded<C> {
@@ -175,6 +176,10 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
 
     fn modes(&self) -> &[Mode] {
         C::MODES
+    }
+
+    fn is_for_people(&self) -> bool {
+        C::IS_FOR_PEOPLE
     }
 
     fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver> {

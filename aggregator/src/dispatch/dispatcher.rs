@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio_stream::wrappers::WatchStream;
 use tracing::{error, info, warn};
 
+use super::advice::{self, Advice};
 use super::expired_claims::ExpiredClaims;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
 use crate::progress;
@@ -29,7 +30,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the dispatcher on the current actix arbiter. It only sends while this node is the leader.
 pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
-    let claim_store = ClaimStore { cluster, run: rand::random() };
+    let claim_store = ClaimStore { cluster, run: rand::random(), advice: Advice::default() };
     let dispatcher = Dispatcher {
         claim_store,
         config,
@@ -68,6 +69,7 @@ struct ShutdownAll(oneshot::Sender<()>);
 pub(super) struct ClaimStore {
     pub(super) cluster: Cluster,
     run: u64,
+    advice: Advice,
 }
 
 impl ClaimStore {
@@ -103,7 +105,15 @@ impl ClaimStore {
         id: NotificationId,
         attempt: u32,
     ) -> Option<Result<Notification, DecodeAlertError>> {
-        self.cluster.read(|state| state.is_claimed(id, attempt, owner).then(|| state.notification(id)).flatten())
+        let notification =
+            self.cluster.read(|state| state.is_claimed(id, attempt, owner).then(|| state.notification(id)))??;
+        Some(notification.map(|notification| {
+            let rules = self.cluster.read(|state| advice::rules_of(state, &notification.content));
+            Notification {
+                advice: rules.and_then(|it| self.advice.get(&it, notification.content.rule())),
+                ..notification
+            }
+        }))
     }
 
     /// Claims notifications and returns the granted claims.

@@ -2,6 +2,7 @@
 //!
 //! Each receiver has its own worker, so that a failing receiver never delays another one.
 
+mod advice;
 pub mod archives;
 mod circuit_breaker;
 mod dispatcher;

@@ -364,6 +364,7 @@ mod tests {
             resource: "h".repeat(1024).into(),
             fingerprint: u128::MAX,
             spread_key: u128::MAX,
+            incident: None,
             targets: (0..200).map(target).collect(),
             muted_by: None,
             inhibitions: [Inhibition { key: u128::MAX, source_for_ms: Some(300_000), is_target: true }; 9].into(),

@@ -106,6 +106,8 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         (names::PRODUCERS_EXPIRED, counters.producers_expired),
         (names::FINDINGS_EVICTED, counters.findings_evicted),
         (names::TRACKED_FINDINGS_EVICTED, counters.tracked_findings_evicted),
+        (names::INCIDENTS_OPENED, counters.incidents),
+        (names::INCIDENTS_EVICTED, counters.incidents_evicted),
         (names::NOTIFICATIONS, counters.notifications),
         (names::DELIVERED, counters.delivered),
         (names::COALESCED, counters.coalesced),
@@ -137,9 +139,9 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     write(names::ALERTMANAGER_SILENCES, "state", &silences);
     // Alerts of Falco have no end, so none is resolved.
     write(names::ALERTMANAGER_RECEIVED, "status", &[("firing", counters.accepted)]);
-    let findings: Vec<(&str, u64)> =
-        sums.findings.iter().map(|(status, count)| (status.name(), *count as u64)).collect();
-    write(names::FINDINGS, "status", &findings);
+    for (family, counts) in [(names::FINDINGS, &sums.findings), (names::INCIDENTS, &sums.incidents)] {
+        write(family, "status", &Vec::from_iter(counts.iter().map(|(status, count)| (status.name(), *count as u64))));
+    }
     let agents: Vec<(&str, u64)> = sums.agents.iter().map(|(state, count)| (state.name(), *count as u64)).collect();
     write(names::AGENTS, "state", &agents);
     let dropped: Vec<(&str, u64)> =

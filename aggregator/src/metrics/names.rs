@@ -105,6 +105,14 @@ pub(super) const TRACKED_FINDINGS_EVICTED: Family = counter(
     "tiercel_aggregator_tracked_findings_evicted_total",
     "Findings whose status was removed because there were too many (replicated).",
 );
+pub(super) const INCIDENTS: Family =
+    gauge("tiercel_aggregator_incidents", "Incidents of the last 30 days by status (replicated).");
+pub(super) const INCIDENTS_OPENED: Family =
+    counter("tiercel_aggregator_incidents_opened_total", "Incidents (replicated).");
+pub(super) const INCIDENTS_EVICTED: Family = counter(
+    "tiercel_aggregator_incidents_evicted_total",
+    "Incidents, and records that could have become one, that were ended or removed because there were too many (replicated).",
+);
 pub(super) const GROUPS: Family = gauge("tiercel_aggregator_groups", "Groups of findings (replicated).");
 pub(super) const GROUP_LIMIT_REACHED: Family = counter(
     "tiercel_aggregator_group_limit_reached_total",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, Scope, Tactics, Text, Timestamp};
 use tiercel_proto::{AlertId, ConvertError, v1};
 
 use crate::{UnixMillis, rfc3339};
@@ -78,6 +78,18 @@ pub struct StoredAlert {
     /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them: in the state this is
     /// empty.
     pub processes: Bytes,
+    /// `None` if the alert has no scope, and in the state. New in format 4, so only the codec stores it.
+    #[serde(skip)]
+    pub incident: Option<Arc<IncidentLabels>>,
+}
+
+/// What decides about the incident of an alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncidentLabels {
+    pub scope: Scope,
+    pub tactics: Tactics,
+    /// Those of its receivers that get one thread for an incident.
+    pub receivers: Vec<Text>,
 }
 
 /// A receiver of an alert.

@@ -152,6 +152,7 @@ pub enum Origin {
 
 /// One item of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly all items are alerts")]
 pub enum Item {
     Alert(StoredAlert),
     /// Alerts that the agent dropped.

@@ -109,6 +109,17 @@ pub struct Counters {
     pub result_unknown: u64,
     /// Claims and completions rejected because they arrived too late.
     pub stale: u64,
+
+    /// Accepted alerts of findings that were resolved as expected. This and the following ones are new in format 4, so only
+    /// the codec stores them.
+    #[serde(skip)]
+    pub expected: u64,
+    /// Records that have become incidents.
+    #[serde(skip)]
+    pub incidents: u64,
+    /// Records ended, and incidents removed, before their time because there were too many.
+    #[serde(skip)]
+    pub incidents_evicted: u64,
 }
 
 impl Counters {
@@ -125,13 +136,14 @@ impl Counters {
     }
 
     /// Accepted alerts that triggered no notification, by outcome.
-    pub fn suppressed(&self) -> [(&'static str, u64); 7] {
+    pub fn suppressed(&self) -> [(&'static str, u64); 8] {
         [
             ("duplicate", self.duplicates),
             ("rate_limited", self.rate_limited),
             ("no_route", self.no_route),
             ("silenced", self.silenced),
             ("acknowledged", self.acknowledged),
+            ("expected", self.expected),
             ("inhibited", self.inhibited),
             ("muted", self.muted),
         ]

@@ -31,6 +31,8 @@ pub struct Record {
     pub outcome: AlertOutcome,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
+    /// The record of its scope, which may become an incident.
+    pub incident: Option<AlertId>,
 }
 
 /// Position of an accepted alert in the history, the same on all members.
@@ -85,6 +87,11 @@ pub enum AlertOutcome {
         /// Name of the time interval.
         by: Text,
     },
+    /// The finding was resolved as benign or as a false positive.
+    Expected {
+        /// User who resolved it.
+        by: Text,
+    },
 }
 
 impl AlertOutcome {
@@ -99,6 +106,7 @@ impl AlertOutcome {
             Self::Inhibited { .. } => "inhibited",
             Self::Silenced { .. } => "silenced",
             Self::Muted { .. } => "muted",
+            Self::Expected { .. } => "expected",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The number of the stored format; [`codec`](crate::codec) describes how to add one.
 
 /// The newest format that this release reads and writes.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
 
 /// Since this format, accounts from single sign-on have issuer and subject, and tokens never gain permissions.
 pub(crate) const ACCOUNTS_FORMAT: u32 = 3;
@@ -20,3 +20,7 @@ pub const AGENT_HEALTH_FORMAT: u32 = 3;
 
 /// Since this format, certificates can be revoked.
 pub const REVOCATIONS_FORMAT: u32 = 3;
+
+/// Since this format, there are incidents, exceptions and recurring silences, and a finding that was resolved as expected
+/// triggers no notifications.
+pub const INCIDENTS_FORMAT: u32 = 4;

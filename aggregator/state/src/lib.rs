@@ -33,7 +33,8 @@ pub use accounts::{
 };
 use alert::PendingFinding;
 pub use alert::{
-    DecodeAlertError, Grouping, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert, internal_alert,
+    DecodeAlertError, Grouping, IncidentLabels, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert,
+    internal_alert,
 };
 pub use apply::{
     Attempt, Backlog, DIRECT_SPOOL, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
@@ -55,19 +56,21 @@ pub use fleet::agents::{
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage};
 pub use fleet::rule_sets::{RuleSet, RuleSets};
-pub use format::AGENT_HEALTH_FORMAT;
+pub use format::{AGENT_HEALTH_FORMAT, INCIDENTS_FORMAT};
 pub use notification::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, LinkKey, Notification, NotificationEvent,
-    NotificationId, RateLimitSummary,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey, Notification,
+    NotificationEvent, NotificationId, RateLimitSummary,
 };
 pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::time_interval::{Period, TimeInterval};
-pub use suppress::silences::{Matchers, Silence, SilenceState};
+pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
 pub use time::{UnixMillis, rfc3339};
+pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
 pub use triage::findings::{
     Acknowledgement, AlertCounts, Classification, Decision, FindingStatus, NewStatus, Resolution, TrackedFinding,
 };
+pub use triage::incidents::{Incident, IncidentFinding};
 pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;
 pub use user_action::UserAction;

@@ -9,7 +9,7 @@ use tiercel_alert::{Alert, Fingerprint, Priority, Text};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{DecodeAlertError, Sender, StoredAlert, UnixMillis};
+use super::{DecodeAlertError, Incident, Sender, StoredAlert, UnixMillis};
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -45,8 +45,23 @@ pub struct Notification {
     pub thread: Option<Text>,
     /// Signs links with which people acknowledge or silence the finding.
     pub link_key: Option<LinkKey>,
+    /// Set for receivers that get incidents. Differs between attempts.
+    pub incident: Option<IncidentThread>,
+    /// What to do, from the description of the rule. The state does not set it.
+    pub advice: Option<Text>,
     /// What it says.
     pub content: Content,
+}
+
+/// The thread that a notification belongs to.
+#[derive(Debug, Clone, PartialEq)]
+pub struct IncidentThread {
+    /// As it is now. It may not be an incident yet.
+    pub record: Arc<Incident>,
+    /// Fingerprint of the finding whose message began the thread.
+    pub root: u128,
+    /// Whether the notification adds findings to that message.
+    pub is_reply: bool,
 }
 
 /// Why a notification is sent. All events except `Alert` update an earlier message.
@@ -114,6 +129,8 @@ impl Notification {
             reference: None,
             thread: None,
             link_key: None,
+            incident: None,
+            advice: None,
             content: Content::Finding(finding),
         })
     }
@@ -259,6 +276,9 @@ pub struct RateLimitSummary {
     pub alerts_of_other_hosts: u64,
     /// IDs of the first alerts, to find them in the history.
     pub samples: Vec<AlertId>,
+    /// Their commands and files. Only set in a [`Notification`].
+    #[serde(skip)]
+    pub examples: Vec<String>,
 }
 
 /// Alerts of one host in a summary.

@@ -18,6 +18,7 @@ fn silence(bench: &Bench, node: u64, matcher: &str) -> Silence {
         comment: "known".into(),
         updated_at: now,
         alerts: 0,
+        recurrence: None,
     }
 }
 

@@ -83,6 +83,9 @@ fn up_to(ms_max: u64) -> Duration {
     Duration::from_millis(rand::rng().random_range(1..=ms_max))
 }
 
+/// The receiver that gets one thread for an incident.
+const WITH_INCIDENTS: &str = "phone";
+
 /// One cluster with its agents and receivers.
 struct Simulation {
     setup: SharedSetup,
@@ -109,7 +112,8 @@ fn route() -> Route {
     let group_by = Some(GroupBy { labels, wait_ms: 1_000, interval_ms: 3_000, repeat_interval_ms: REPEAT_INTERVAL_MS });
     let matchers = vec![Matcher::parse("priority <= error").unwrap()];
     let chat = Route { matchers, group_by, ..child("chat") };
-    Route::root("nobody".into(), vec![child("pager"), child("siren"), chat])
+    let phone = Route { incidents: true, ..child(WITH_INCIDENTS) };
+    Route::root("nobody".into(), vec![child("pager"), child("siren"), chat, phone])
 }
 
 impl Simulation {
@@ -120,6 +124,7 @@ impl Simulation {
         let receivers = [
             ("pager", (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
             ("siren", (ResponseMode::default(), DeliveryGuarantee::AtMostOnce)),
+            (WITH_INCIDENTS, (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
             ("chat", (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
         ];
         let setup = SharedSetup {
@@ -233,6 +238,9 @@ impl Simulation {
             let violation =
                 format!("{produced} alerts were produced, {} are counted, {} were seen", sums.accepted, seen.alerts);
             checker.report_violation(violation);
+        }
+        if sums.incidents == 0 {
+            checker.report_violation("there was no incident, so nothing was shown about them".to_owned());
         }
         if seen.messages < sums.delivered {
             checker

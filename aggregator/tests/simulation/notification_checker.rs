@@ -12,7 +12,7 @@ use tiercel_state::{
 };
 
 use super::node::POLICY;
-use super::{REPEAT_INTERVAL_MS, route};
+use super::{REPEAT_INTERVAL_MS, WITH_INCIDENTS, route};
 
 /// Rule name of summaries for senders that exceed their limit for all rules.
 const OTHER_RULES: &str = "other rules";
@@ -20,6 +20,9 @@ const OTHER_RULES: &str = "other rules";
 /// Longest time for which a notification replaces later ones about the same: a finding that a group does not repeat yet
 /// opens a new deduplication window.
 const KNOWN_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
+
+/// The same for a receiver with incidents: a thread repeats a finding after four hours.
+const THREAD_KNOWN_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
 
 /// What people did, and what receivers were notified about. All times are those of the replicated state.
 #[derive(Default)]
@@ -106,9 +109,10 @@ impl NotificationChecker {
                 }) && earlier.iter().any(|it| it.alert.priority <= alert.priority);
                 is_acknowledged.then_some(()).ok_or_else(|| "no person acknowledged it".to_owned())
             }
-            AlertOutcome::Inhibited { .. } | AlertOutcome::Muted { .. } | AlertOutcome::NoRoute => {
-                Err("no rule says so".to_owned())
-            }
+            AlertOutcome::Inhibited { .. }
+            | AlertOutcome::Muted { .. }
+            | AlertOutcome::Expected { .. }
+            | AlertOutcome::NoRoute => Err("no rule says so".to_owned()),
             AlertOutcome::Notified { .. } | AlertOutcome::Duplicate { .. } | AlertOutcome::RateLimited => {
                 let targets = route().targets(alert, now).receivers;
                 let mut selected = receivers.iter().filter(|name| targets.iter().any(|it| *it.receiver == ***name));
@@ -123,7 +127,7 @@ impl NotificationChecker {
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else { return true };
         let now = record.received_at;
-        let known_since = UnixMillis(now.0 - KNOWN_MS);
+        let known_since = UnixMillis(now.0 - if receiver == WITH_INCIDENTS { THREAD_KNOWN_MS } else { KNOWN_MS });
         let arrivals = || self.arrivals.iter().filter(|((to, _), _)| **to == *receiver).map(|(_, arrival)| arrival);
         let is_named = arrivals().any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
         // Duplicates of a rate-limited alert are not counted.
@@ -140,7 +144,11 @@ impl NotificationChecker {
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
         for AcceptedAlert { record, alert } in alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver)) {
             let is_silenced = self.silences_of(alert).any(|(_, silence)| record.received_at < silence.ends_at);
-            *uncounted.entry(&record.alert.hostname).or_default() += i64::from(!is_silenced);
+            // The outcome is also that of other receivers, while a thread may already have the finding.
+            let mut arrivals =
+                self.arrivals.iter().filter(|((to, _), _)| **to == *receiver && receiver == WITH_INCIDENTS);
+            let is_in_thread = arrivals.any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority));
+            *uncounted.entry(&record.alert.hostname).or_default() += i64::from(!is_silenced && !is_in_thread);
         }
         for ((to, _), (_, content)) in &self.arrivals {
             if let Content::RateLimitSummary(summary) = content
@@ -217,6 +225,7 @@ impl AcceptedAlert<'_> {
                 | AlertOutcome::Acknowledged { .. }
                 | AlertOutcome::Inhibited { .. }
                 | AlertOutcome::Muted { .. }
+                | AlertOutcome::Expected { .. }
                 | AlertOutcome::Silenced { .. } => false,
             }
     }

@@ -50,6 +50,7 @@ pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
         comment: "".into(),
         updated_at: now,
         alerts: 0,
+        recurrence: None,
     })
 }
 

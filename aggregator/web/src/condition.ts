@@ -41,6 +41,7 @@ const PROPERTIES = new Set([
   "status",
   "owner",
   "fingerprint",
+  "incident",
   "tactic",
 ]);
 const PATTERN = /(\s+)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|(!=|<=|>=|[=<>])|([(),])|([^\s"'(),=<>!]+|!)/g;

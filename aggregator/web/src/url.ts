@@ -60,7 +60,7 @@ export function link(path: string, params: URLSearchParams | Record<string, stri
   return encodeURI(path) + (query && `?${query}`);
 }
 
-/** Parameters that stay when switching between Overview, Alerts and Live. */
+/** Parameters that stay when switching between Overview and Alerts. */
 export function sharedParams(): Record<string, string> {
   const names = ["q", "since", "from", "to"];
   return Object.fromEntries(names.flatMap((name) => (param(name) ? [[name, param(name)]] : [])));
@@ -81,12 +81,18 @@ export function findingUrl(fingerprint: string): string {
   return link("/alerts", { by: "alert", since: "30days", q: `fingerprint = ${fingerprint}` });
 }
 
+/** Address of the alerts that match a condition from a time on, the oldest first. */
+export function alertsHref(q: string, from: string, to = ""): string {
+  return href(link("/alerts", { by: "alert", order: "oldest", q, from, ...(to && { to }) }));
+}
+
 /**
  * Returns where a URL leads that is short or of an earlier version: `/findings/FINGERPRINT`, `/#rule=...`,
- * `/silences#match=...`, `/outbox` and `/notifications`.
+ * `/silences#match=...`, `/live`, `/outbox` and `/notifications`.
  */
 export function redirectOf(path: string, hash: string): string | null {
   if (path.startsWith("/findings/")) return findingUrl(path.slice("/findings/".length));
+  if (path === "/live") return link("/alerts", { ...sharedParams(), by: "alert", follow: "1" });
   if (path === "/outbox" || path === "/notifications") return "/receivers";
   const old = new URLSearchParams(hash.slice(1));
   if (path === "/silences" && old.has("match")) {

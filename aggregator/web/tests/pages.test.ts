@@ -1,38 +1,29 @@
 import { expect, test } from "vitest";
-import type { Agent, Alert, Finding, Process } from "../src/api/types";
+import { labelOf } from "../src/api/alerts";
+import type { Agent, Alert, Process } from "../src/api/types";
 import { silenceMatchers } from "../src/components/finding-actions";
-import { labelOf, railsOf } from "../src/components/process-tree";
+import { keptOf, railsOf } from "../src/components/process-tree";
 import { eventRate, stateOf } from "../src/pages/agents/state";
-import { Lines } from "../src/pages/live/lines";
-import { groupFindings } from "../src/pages/overview/open-findings";
+import { keepPlaces, type Line } from "../src/pages/overview/queue";
 import { redirectOf, withParams } from "../src/url";
 
-const finding = (values: Partial<Finding>) => ({ process_tree: null, fingerprint: values.rule, ...values }) as Finding;
-
-test("findings of one process tree are one group", () => {
-  const findings = [
-    finding({ rule: "a", priority: "Warning", process_tree: "web-3 2211" }),
-    finding({ rule: "d", priority: "Error" }),
-    finding({ rule: "b", priority: "Critical", process_tree: "web-3 2211" }),
-    finding({ rule: "c", priority: "Critical" }),
-  ];
-  const groups = groupFindings(findings).map((group) => group.findings.map(({ rule }) => rule));
-  expect(groups).toEqual([["b", "a"], ["c"], ["d"]]);
+test("rows of the queue keep their places and get their current content", () => {
+  const line = (key: string, alerts: number) => ({ key, row: { alerts } }) as Line;
+  const kept = keepPlaces([line("a", 1), line("b", 1)], [line("new", 1), line("b", 2)]);
+  expect(kept).toEqual([{ ...line("a", 1), isGone: true }, line("b", 2)]);
 });
 
-test("duplicates increase the count of their first line of the minute", () => {
-  const alert = (fingerprint: string, received_at: string) => ({ fingerprint, received_at }) as Alert;
-  const lines = new Lines();
-  lines.addAlert(alert("a", "2026-11-24T02:14:01Z"));
-  lines.addAlert(alert("b", "2026-11-24T02:14:02Z"));
-  lines.addAlert(alert("a", "2026-11-24T02:14:59Z"));
-  lines.addAlert(alert("a", "2026-11-24T02:15:00Z"));
-  lines.addDuplicates("a", 5);
-  expect(lines.all.map((line) => line.kind === "alert" && [line.alert.fingerprint, line.count])).toEqual([
-    ["a", 2],
-    ["b", 1],
-    ["a", 6],
-  ]);
+test("a collapsed tree keeps the ancestors of the marked process, and every process with an alert", () => {
+  // Two chains of eight below one process, each with an alert at its end.
+  const processes = Array.from({ length: 17 }, (_, index) => {
+    return {
+      parent: index === 0 ? null : index === 9 ? 0 : index - 1,
+      alerts: index > 0 && index % 8 === 0 ? [{}] : [],
+    } as Process;
+  });
+  const kept = (marked: number | null) =>
+    keptOf({ processes, alerted: null, complete: true }, marked).map(Number).join("");
+  expect([kept(null), kept(8), kept(16)]).toEqual(["10000000100000001", "11111111100000001", "10000000111111111"]);
 });
 
 test("lines of a process tree continue to the next sibling", () => {
@@ -69,6 +60,7 @@ test("URLs of earlier versions lead to the same content", () => {
   );
   expect(redirectOf("/silences", "#match=rule%20%3D%20x")).toBe("/silences?new=rule+%3D+x");
   expect(redirectOf("/findings/feed", "")).toBe("/alerts?by=alert&since=30days&q=fingerprint+%3D+feed");
+  expect(redirectOf("/live", "")).toBe("/alerts?by=alert&follow=1");
   expect(redirectOf("/outbox", "")).toBe("/receivers");
   expect(redirectOf("/alerts", "")).toBeNull();
 });

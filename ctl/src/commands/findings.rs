@@ -15,7 +15,7 @@ pub(crate) enum FindingsCommand {
     List(FindingsArguments),
     /// Acknowledge findings: no notifications until they have been inactive for the idle timeout.
     Acknowledge(AcknowledgeArguments),
-    /// Resolve findings: they are open again if they get worse or much more frequent.
+    /// Resolve findings. An attack is open again with its next alert; others are not notified until they get more severe.
     Resolve(ResolveArguments),
     /// Reopen acknowledged and resolved findings.
     Reopen(Selection),

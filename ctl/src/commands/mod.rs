@@ -5,6 +5,7 @@ pub(crate) mod alerts;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod findings;
+pub(crate) mod incidents;
 pub(crate) mod login;
 pub(crate) mod notifications;
 pub(crate) mod receivers;

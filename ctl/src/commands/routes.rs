@@ -96,6 +96,7 @@ fn details(result: &RouteTest) -> Vec<String> {
                 .map(|it| format!("{}; next notification after {}", it.duplicate_of, it.until));
             format!("duplicate of {}", optional(first))
         }
+        "expected" => "its finding is resolved as expected".to_owned(),
         "muted" => "muted by a time interval".to_owned(),
         "no_route" => "no matching route".to_owned(),
         other => other.to_owned(),

@@ -282,6 +282,7 @@ impl<'a> Round<'a> {
 fn add_context(alert: &mut Alert, event: &Event) {
     alert.processes = event.process.summarise(&event.lineage);
     alert.processes[0].tree = Some(event.tree().to_string().into());
+    alert.processes[0].origin = Some(event.origin().into());
     let mut add = |id: FieldId, value| {
         let name = id.field().name;
         if let Err(place) = alert.fields.binary_search_by(|(known, _)| (**known).cmp(name)) {

@@ -21,7 +21,7 @@ mod syscall_numbers;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{Origin, Text, Timestamp};
 
 pub use audit_event::AuditEvent;
 pub use capture_details::{CaptureDetails, Polled};
@@ -119,5 +119,24 @@ impl Event {
             first = parent;
         }
         first.key
+    }
+
+    /// Returns the login or the service that the process belongs to.
+    pub fn origin(&self) -> Origin {
+        let login = &self.process.login_user;
+        if login.id != u32::MAX {
+            let address = self.process.ssh_client.clone().unwrap_or_default();
+            let is_named = !matches!(&*login.name, "" | "<NA>");
+            return Origin::Login {
+                user: if is_named { login.name.clone() } else { login.id.to_string().into() },
+                address,
+            };
+        }
+        // Capture files of Falco have no forebears, and a capture of one process tree does not reach up to init.
+        let (key, name) = self.process.own_service().unwrap_or_else(|| {
+            let top = self.lineage.iter().rfind(|it| it.key.pid != process::INIT_PID).unwrap_or(&self.process);
+            (top.key, top.name.clone())
+        });
+        Origin::Service { key: key.to_string().into(), name }
     }
 }

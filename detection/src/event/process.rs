@@ -1,5 +1,6 @@
 //! Processes, users and containers: the `proc.*`, `thread.*`, `user.*`, `group.*`, `container.*` and `k8s.*` fields.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
@@ -12,7 +13,7 @@ pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 /// Limit for [`Process::forebears`], so that a long chain of processes cannot exhaust memory.
 const FOREBEARS_MAX: usize = 128;
 
-const INIT_PID: u32 = 1;
+pub(super) const INIT_PID: u32 = 1;
 
 /// Identity of a process until the host reboots: PIDs are reused, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
@@ -162,6 +163,7 @@ impl From<&Process> for ProcessSummary {
             command_line: process.command_line.clone(),
             user: process.user.name.clone(),
             tree: None,
+            origin: None,
         }
     }
 }
@@ -255,6 +257,10 @@ pub struct Process {
     pub forebears: Arc<[ProcessKey]>,
     /// The first process of its tree; `None` if it is that itself.
     pub inherited_tree: Option<ProcessKey>,
+    /// Address of the client for which an SSH server has started it or an ancestor.
+    pub ssh_client: Option<Text>,
+    /// Key and name of the ancestor that init has forked; `None` if it is that itself, or if it is unknown.
+    pub service: Option<(ProcessKey, Text)>,
 }
 
 impl Process {
@@ -281,12 +287,33 @@ impl Process {
         self.inherited_tree.unwrap_or(self.key)
     }
 
-    /// Sets the forebears and the tree of a new process. Its container and login user must be set.
+    /// Sets the forebears, the tree and the service of a new process. Its container and login user must be set.
     pub fn descend_from(&mut self, creator: &Self) {
         self.forebears =
             std::iter::once(&creator.key).chain(&*creator.forebears).take(FOREBEARS_MAX).copied().collect();
         let continues = self.continues_tree_of(creator, creator.forebears.first().copied());
         self.inherited_tree = continues.then(|| creator.tree());
+        self.service = creator.own_service();
+    }
+
+    /// Keeps the client after an exec of OpenSSH, which executes itself for each connection with the socket as standard input,
+    /// and replaces that at once.
+    pub fn note_ssh_client(&mut self) {
+        if !self.name.starts_with("sshd") {
+            return;
+        }
+        let input = self.descriptors.as_ref().and_then(|descriptors| descriptors.standard[0].as_ref());
+        let client = input.and_then(|(_, name)| name.split_once("->")?.0.rsplit_once(':')?.0.parse::<IpAddr>().ok());
+        // The first one counts: within a login, anybody can give this name to a program.
+        if self.login_user.id == u32::MAX {
+            self.ssh_client = client.map(|client| client.to_canonical().to_string().into()).or(self.ssh_client.take());
+        }
+    }
+
+    /// Returns its service, which can be the process itself.
+    pub(super) fn own_service(&self) -> Option<(ProcessKey, Text)> {
+        let is_service = self.forebears.first().is_some_and(|creator| creator.pid == INIT_PID);
+        if is_service { Some((self.key, self.name.clone())) } else { self.service.clone() }
     }
 
     /// A tree starts with init, with a service, with a child of a service, and in another container or login.

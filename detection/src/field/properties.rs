@@ -15,7 +15,7 @@ const fn property(name: &'static str, list: bool, description: &'static str) -> 
 }
 
 /// All properties of alerts that are not output fields.
-pub const PROPERTIES: [Property; 12] = [
+pub const PROPERTIES: [Property; 13] = [
     property("rule", false, "name of the rule"),
     property("priority", false, "priority; priority <= warning selects warning and higher"),
     property("source", false, "event source: syscall, k8s_audit, ..."),
@@ -23,9 +23,14 @@ pub const PROPERTIES: [Property; 12] = [
     property("tags", true, "tags of the rule"),
     property("tactic", true, "MITRE ATT&CK tactics, from tags such as mitre_execution"),
     property("output", false, "message, without time and priority"),
-    property("outcome", false, "notified, duplicate, rate_limited, silenced, acknowledged, inhibited or no_route"),
+    property(
+        "outcome",
+        false,
+        "notified, duplicate, rate_limited, silenced, acknowledged, expected, inhibited, muted or no_route",
+    ),
     property("notified", true, "receivers that were notified"),
     property("fingerprint", false, "ID of the finding"),
+    property("incident", false, "ID of the incident"),
     property("status", false, "status of the finding: open, acknowledged, silenced or resolved"),
     property("owner", false, "who acknowledged or resolved the finding"),
 ];

@@ -24,7 +24,7 @@ use crate::condition::label::label_value;
 use crate::condition::syntax::parser::parse_search;
 use crate::condition::{CompileError, Condition, Memo, ParseError, with_deep_stack};
 use crate::event::EventKind;
-use crate::field::properties::{PROPERTIES, is_property};
+use crate::field::properties::{PROPERTIES, is_known, is_property};
 use crate::field::{self, FieldError, FieldId, FieldRef, FieldType, Fields, Value};
 
 /// Maximum nesting depth, as in Falco for conditions outside of rules.
@@ -32,6 +32,14 @@ const DEPTH_MAX: usize = 100;
 
 /// Limit for the length of a condition in bytes, so that a client cannot exhaust memory.
 const LENGTH_MAX: usize = 8 << 10;
+
+/// The field that stands for the names of all ancestors, as in rules.
+pub const ANCESTORS: &str = "proc.aname";
+
+/// Whether an output field is the name of an ancestor.
+pub fn names_ancestor(field: &str) -> bool {
+    field == "proc.pname" || field.starts_with(ANCESTORS)
+}
 
 /// Lists by name, which conditions use as `proc.name in (shells)`.
 pub type Lists = BTreeMap<String, Vec<String>>;
@@ -180,6 +188,10 @@ impl SearchField {
             name if self.is_label() || label::COMMON.contains(&name) => label_of(alert, name),
             "output" => Some(Value::text(alert.message())),
             "tactic" => Some(Value::List(alert.tactics().map(Value::text).collect())),
+            ANCESTORS => {
+                let fields = alert.fields.iter().filter(|(name, _)| names_ancestor(name));
+                Some(Value::List(fields.filter_map(|(_, value)| output_field(value)).collect()))
+            }
             name if is_property(name) => None,
             name => label_of(alert, name),
         }
@@ -208,6 +220,23 @@ impl SearchCondition {
     /// Compiles a condition without lists.
     pub fn parse(text: &str) -> Result<Self, SearchError> {
         Self::with_lists(text, &Lists::new())
+    }
+
+    /// Compiles what a person has typed. Words that do not look like a condition are texts that an alert must contain.
+    pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
+        Self::parse(text).or_else(|error| {
+            let words = || text.split_whitespace();
+            let is_syntax =
+                |word: &str| word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word);
+            let is_field = |word: &str| is_known(word.split('[').next().unwrap_or(word));
+            if words().any(is_syntax)
+                || words().next().is_none_or(is_field)
+                || error.kind == SearchErrorKind::UnknownField
+            {
+                return Err(error);
+            }
+            Self::parse(&words().map(quote).collect::<Vec<_>>().join(" and "))
+        })
     }
 
     /// Compiles a condition.

@@ -1,11 +1,13 @@
 //! Alerts: the result of a match, with the fields of Falco's outputs.
 
+mod activity;
 mod field_name;
 mod fingerprint;
 mod json;
 pub mod lenient_json;
 mod normalise;
 mod resource;
+mod scope;
 mod token_bucket;
 
 use std::borrow::Cow;
@@ -15,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use fingerprint::{Fingerprint, Identity};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
+pub use scope::{Scope, Tactics};
 pub use token_bucket::TokenBucket;
 
 /// Text shared between the process table, events and alerts.
@@ -39,6 +42,27 @@ pub struct ProcessSummary {
     pub user: Text,
     /// `proc.tree`. Only the process that has caused an alert has it, and not from earlier releases.
     pub tree: Option<Text>,
+    /// Only where `tree` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Arc<Origin>>,
+}
+
+/// What a process belongs to, however deeply it is nested.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Origin {
+    Login {
+        /// `user.loginname`.
+        user: Text,
+        /// The SSH client; empty if unknown.
+        address: Text,
+    },
+    /// The ancestor that init has started, for a process without a login.
+    Service {
+        /// `proc.key`.
+        key: Text,
+        name: Text,
+    },
 }
 
 impl ProcessSummary {

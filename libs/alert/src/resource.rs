@@ -27,23 +27,35 @@ impl Alert {
             return format!("{namespace}/{}", owner.unwrap_or_else(|| workload(pod)));
         }
         let host = self.host(sender);
-        let given_name = self.text("container.name").filter(|name| !is_generated(name));
-        let container =
-            given_name.or_else(|| self.text("container.image.repository")).or_else(|| self.text("container.id"));
-        match container.filter(|container| *container != "host") {
+        match self.container() {
             Some(container) => format!("{container} on {host}"),
             None => host,
         }
     }
 
+    /// The name that a person gave to the container, or else its image or its ID.
+    pub fn container(&self) -> Option<&str> {
+        let given_name = self.text("container.name").filter(|name| !is_generated(name));
+        let container =
+            given_name.or_else(|| self.text("container.image.repository")).or_else(|| self.text("container.id"));
+        container.filter(|container| *container != "host")
+    }
+
     /// Namespace and name of the pod, if both are known.
-    pub(super) fn pod(&self) -> Option<(&str, &str)> {
-        let either = |name: &str| self.text(&format!("k8s.{name}")).or_else(|| self.text(&format!("k8smeta.{name}")));
-        Some((either("ns.name")?, either("pod.name")?))
+    pub fn pod(&self) -> Option<(&str, &str)> {
+        Some((
+            self.first_text(&["k8s.ns.name", "k8smeta.ns.name"])?,
+            self.first_text(&["k8s.pod.name", "k8smeta.pod.name"])?,
+        ))
+    }
+
+    /// Returns the first of these fields that has a [text](Self::text).
+    pub fn first_text(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.text(name))
     }
 
     /// The host. Two machines can have the same host name, so a different name of the sender is added.
-    fn host(&self, sender: &str) -> String {
+    pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
             // The same name, or with a domain; or the alert names no host.
@@ -53,7 +65,8 @@ impl Alert {
         }
     }
 
-    fn text(&self, name: &str) -> Option<&str> {
+    /// Returns a field that is text, unless it is empty or `<NA>`.
+    pub fn text(&self, name: &str) -> Option<&str> {
         match self.field(name)? {
             FieldValue::Text(text) if !text.is_empty() && **text != *"<NA>" => Some(text),
             FieldValue::Text(_)
@@ -68,7 +81,7 @@ impl Alert {
 }
 
 /// Guesses the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
-fn workload(pod: &str) -> &str {
+pub(super) fn workload(pod: &str) -> &str {
     without_random_suffix(pod).unwrap_or_else(|| match pod.rsplit_once('-') {
         Some((name, end)) if !name.is_empty() && (is_random(end) || (end.len() <= 4 && is_number(end))) => name,
         Some(_) | None => pod,

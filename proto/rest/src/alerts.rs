@@ -32,6 +32,9 @@ pub struct Alert {
     pub received_at: String,
     /// ID of the finding: alerts with the same fingerprint belong together.
     pub fingerprint: String,
+    /// ID of the incident. It exists only if its scope has had two findings, one of them a warning or more severe.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incident: Option<String>,
     /// Number of earlier alerts of the finding within the deduplication window.
     pub duplicates: u64,
     /// Who sent it, whatever `hostname` says.
@@ -97,6 +100,11 @@ pub enum Outcome {
     /// Its routes are muted at this time.
     Muted {
         /// Name of the time interval.
+        by: String,
+    },
+    /// Its finding was resolved as benign or as a false positive.
+    Expected {
+        /// Who resolved it.
         by: String,
     },
 }

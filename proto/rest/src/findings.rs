@@ -21,7 +21,7 @@ pub struct Findings {
     pub complete: bool,
 }
 
-/// All alerts with the same fingerprint.
+/// All alerts with the same fingerprint. Numbers, times, hosts and the latest alert are those within the search.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Finding {

@@ -11,7 +11,9 @@ mod alerts;
 mod bundles;
 mod cluster;
 mod config;
+mod exceptions;
 mod findings;
+mod incidents;
 mod notifications;
 mod processes;
 mod revocations;
@@ -32,8 +34,13 @@ pub use cluster::{
     Snapshot, TransferTarget,
 };
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
+pub use exceptions::{Exception, ExceptionField, ExceptionPreview, Exceptions, NewException};
 pub use findings::{
     Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent, StreamStatus, View, Views,
+};
+pub use incidents::{
+    Artifact, Artifacts, Incident, IncidentDetails, IncidentFinding, IncidentStatus, Incidents, Notified, Queue,
+    QueueItem, QueueRow, QueueSection, TimelineEntry,
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification, Notifications, Receiver,
@@ -46,7 +53,9 @@ pub use search::{
     Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram, PageQuery,
     Priority, SearchQuery,
 };
-pub use silences::{Matcher, NewSilence, Preview, Silence, SilenceAdded, SilenceStatus, TopResource, TopRule};
+pub use silences::{
+    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceStatus, TopResource, TopRule,
+};
 pub use status::{
     Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert, Status,
 };

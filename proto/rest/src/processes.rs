@@ -24,8 +24,10 @@ pub struct Process {
     pub pid: u32,
     /// Start time; absent if unknown.
     pub started: Option<String>,
-    /// Index in `processes` of the process that started it; absent for the topmost known one.
+    /// Index in `processes` of the process that started it; absent for the topmost known ones.
     pub parent: Option<usize>,
+    /// Whether processes between `parent` and this one are unknown: an alert names only eight ancestors.
+    pub indirect: bool,
     /// Path of the executable.
     pub exe: String,
     /// Name and arguments. A long command line ends with `…`.

@@ -29,6 +29,19 @@ pub struct Silence {
     pub comment: String,
     /// Number of silenced alerts.
     pub alerts: u64,
+    /// Alertmanager does not have this key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recurrence: Option<Recurrence>,
+}
+
+/// Limits a silence to periods, the first of which begins at its start. Between them, it is `pending`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Recurrence {
+    /// From the start of one period to that of the next, such as `1day`.
+    pub every: String,
+    /// Length of a period, such as `2h`.
+    pub duration: String,
 }
 
 /// State of a silence.

@@ -8,7 +8,7 @@ use tiercel_notify::{GROUP_KEY_PREFIX, Notifier as _};
 use tiercel_rest as rest;
 use tiercel_state::{Author, AuthorKind, Classification, NewStatus, UserAction, UserActionError};
 
-use crate::resources::findings::{idle_timeout_ms, parse_fingerprint, unresolved};
+use crate::resources::findings::{UNTIL_RESOLVED_MS, parse_fingerprint, unresolved};
 use crate::server::body::bounded_text;
 use crate::{Api, ApiError};
 
@@ -38,7 +38,7 @@ pub(crate) async fn report(
     let event: Value = serde_json::from_slice(&body).unwrap_or_default();
     let text = |pointer| event.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let status = match text("/event/event_type") {
-        "incident.acknowledged" => NewStatus::Acknowledged { note: "".into(), idle_timeout_ms: idle_timeout_ms(None)? },
+        "incident.acknowledged" => NewStatus::Acknowledged { note: "".into(), idle_timeout_ms: UNTIL_RESOLVED_MS },
         // PagerDuty has no classifications. This one does not suggest an exception from the rule.
         "incident.resolved" => NewStatus::Resolved { classification: Classification::TruePositive, note: "".into() },
         _ => return Ok(web::Json(rest::Empty {})),
@@ -60,7 +60,10 @@ pub(crate) async fn report(
 
 fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
     let Some(Ok(key)) = incident_key.strip_prefix(GROUP_KEY_PREFIX).map(parse_fingerprint) else {
-        return parse_fingerprint(incident_key).into_iter().collect();
+        let Ok(root) = parse_fingerprint(incident_key) else { return Vec::new() };
+        let mut replies = Vec::new();
+        api.view.read(&mut |state| replies.extend(state.replies_to(root, receiver)));
+        return [vec![root], unresolved(api, replies)].concat();
     };
     let mut fingerprints = Vec::new();
     api.view.read(&mut |state| fingerprints = state.findings_in_message(receiver, key));

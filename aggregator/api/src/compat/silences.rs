@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::http::header::ContentType;
 use actix_web::{HttpResponse, ResponseError, web};
@@ -10,9 +12,9 @@ use serde::Deserialize;
 use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
-use tiercel_history::FacetQuery;
+use tiercel_history::{FacetQuery, Query};
 use tiercel_rest as rest;
-use tiercel_state::{FindingStatus, Matchers, Silence, SilenceState, UnixMillis, UserAction, rfc3339};
+use tiercel_state::{FindingStatus, Matchers, Recurrence, Silence, SilenceState, UnixMillis, UserAction, rfc3339};
 use uuid::Uuid;
 
 use crate::auth::Sender;
@@ -45,6 +47,7 @@ pub(crate) struct PostableSilence {
     ends_at: String,
     #[serde(default)]
     comment: String,
+    recurrence: Option<rest::Recurrence>,
 }
 
 /// A matcher: text as in the configuration, or the four parts that Alertmanager's clients send.
@@ -183,7 +186,8 @@ pub(crate) async fn preview(
             }
         }
     });
-    let is_counted = findings::count_within(&api, principal.filter()?, &mut open).await?;
+    let visible = Query { filter: principal.filter()?, ..Query::default() };
+    let (_, is_counted) = findings::count_within(&api, &visible, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
     let mut top_resources: Vec<_> =
         resources.into_iter().map(|(resource, alerts)| rest::TopResource { resource, alerts }).collect();
@@ -232,7 +236,25 @@ impl PostableSilence {
             comment: bounded_text("comment", self.comment)?.into(),
             updated_at: UnixMillis(0),
             alerts: 0,
+            recurrence: self.recurrence.as_ref().map(parse_recurrence).transpose()?,
         })
+    }
+}
+
+fn parse_recurrence(rest::Recurrence { every, duration }: &rest::Recurrence) -> Result<Recurrence, ApiError> {
+    let parse = |text| humantime::parse_duration(text).ok().and_then(|it| u64::try_from(it.as_millis()).ok());
+    match (parse(every).and_then(NonZeroU64::new), parse(duration)) {
+        (Some(every_ms), Some(duration_ms)) if (1_000..every_ms.get()).contains(&duration_ms) => {
+            Ok(Recurrence { every_ms, duration_ms })
+        }
+        _ => {
+            let hint = r#"such as {"every": "1day", "duration": "2h"}"#;
+            Err(ApiError::parameter(
+                "recurrence",
+                "expected a duration of at least 1s that is shorter than `every`",
+                hint,
+            ))
+        }
     }
 }
 
@@ -305,6 +327,10 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
         created_by: silence.author.to_string(),
         comment: silence.comment.to_string(),
         alerts: silence.alerts,
+        recurrence: silence.recurrence.map(|it| {
+            let text = |milliseconds| humantime::format_duration(Duration::from_millis(milliseconds)).to_string();
+            rest::Recurrence { every: text(it.every_ms.get()), duration: text(it.duration_ms) }
+        }),
     }
 }
 

@@ -53,6 +53,8 @@ pub struct ReplicatedCounters {
     pub silences: Vec<(SilenceState, usize)>,
     /// Number of findings with each status.
     pub findings: Vec<(FindingStatus, usize)>,
+    /// Number of incidents with each status.
+    pub incidents: Vec<(FindingStatus, usize)>,
     /// Number of notification groups.
     pub groups: usize,
     /// Number of failed notifications that can be resent.
@@ -77,6 +79,7 @@ impl ReplicatedCounters {
             backlogs: state.backlogs(),
             silences: silences.into(),
             findings: state.findings_by_status(now).into(),
+            incidents: state.incidents_by_status(now).into(),
             groups: state.groups_len(),
             dead_letters: state.dead_letters_len(),
             agents: agents.into(),

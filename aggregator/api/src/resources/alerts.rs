@@ -67,9 +67,13 @@ pub(crate) fn alert_map(alert: &HistoryAlert) -> Map<String, Value> {
     serde_json::from_str(&alert_json(alert)).expect("an alert is a JSON object")
 }
 
+pub(crate) fn describe(alert: &HistoryAlert) -> rest::Alert {
+    serde_json::from_str(&alert_json(alert)).unwrap_or_default()
+}
+
 /// Adds our keys before those of Falco, whose text remains as stored.
 pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
-    let ours = json!({
+    let mut ours = json!({
         "id": alert.alert_id.to_string(),
         "received_at": rfc3339(alert.cursor.received_at),
         "fingerprint": alert.fingerprint.to_string(),
@@ -77,6 +81,9 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
         "duplicates": alert.seen.saturating_sub(1),
         "outcome": outcome(&alert.outcome),
     });
+    if let Some(id) = alert.incident {
+        ours["incident"] = id.to_string().into();
+    }
     let ours = ours.to_string();
     let without_end = ours.strip_suffix('}').expect("ours is a JSON object");
     let without_start = alert.alert_json.strip_prefix('{').expect("an alert is a JSON object");
@@ -101,6 +108,7 @@ fn outcome(outcome: &AlertOutcome) -> rest::Outcome {
             rest::Outcome::Silenced { by: by.to_string(), author: author.to_string() }
         }
         AlertOutcome::Muted { by } => rest::Outcome::Muted { by: by.to_string() },
+        AlertOutcome::Expected { by } => rest::Outcome::Expected { by: by.to_string() },
     }
 }
 

@@ -1,16 +1,22 @@
 //! Findings as the API shows, sorts and changes them.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::web;
 use tiercel_alert::Fingerprint;
-use tiercel_history::{Filter, Query};
+use tiercel_history::{Cursor, Filter, FindingCounts, HistoryAlert, Query};
+use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
-use tiercel_state::{Author, Decision, FindingStatus, Silence, TrackedFinding, UnixMillis, UserAction, rfc3339};
+use tiercel_state::{
+    Author, Classification, Decision, FindingStatus, NewStatus, Silence, TrackedFinding, UnixMillis, UserAction,
+    rfc3339,
+};
 
 use super::search;
+use crate::server::body::bounded_text;
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -49,20 +55,107 @@ async fn try_silence(api: &web::Data<Api>, author: &Author, silence: &Silence) -
     Ok(api.view.apply_user_action(author.clone(), action).await??)
 }
 
-/// Replaces the numbers, times and hosts of findings by those of the alerts in a scope, if there is one. Returns whether all
-/// alerts were counted.
-pub(crate) async fn count_within(api: &Api, scope: Filter, findings: &mut Vec<Entry>) -> Result<bool, ApiError> {
-    if scope.conditions.is_empty() {
-        return Ok(true);
-    }
-    let wanted = findings.iter().map(|(fingerprint, ..)| *fingerprint).collect();
-    let now = api.view.now();
-    let query = Query { filter: scope, ..Query::default() };
-    let (mut counts, complete) = search::run(api, query, move |it, query| it.findings(query, &wanted, now)).await?;
-    findings.retain_mut(|(fingerprint, finding, _)| {
-        counts.remove(fingerprint).map(|counts| *finding = Arc::new(finding.with_counts(counts))).is_some()
+/// Positions of the latest alerts of findings.
+pub(crate) type Latest = HashMap<u128, Cursor>;
+
+/// Replaces the numbers, times and hosts of findings by those of their alerts within a search, and removes findings without
+/// such an alert. Returns the latest alerts of those that have changed, and whether all alerts were counted.
+pub(crate) async fn count_within(
+    api: &Api,
+    query: &Query,
+    findings: &mut Vec<Entry>,
+) -> Result<(Latest, bool), ApiError> {
+    let is_in_range = |at| query.since.is_none_or(|since| at >= since) && query.until.is_none_or(|until| at < until);
+    let has_condition = !query.filter.conditions.is_empty() || query.after.is_some();
+    let is_whole =
+        |finding: &TrackedFinding| !has_condition && is_in_range(finding.first_at) && is_in_range(finding.last_at);
+    findings.retain(|(_, it, _)| {
+        query.since.is_none_or(|since| it.last_at >= since) && query.until.is_none_or(|until| it.first_at < until)
     });
-    Ok(complete)
+    let mut latest = Latest::new();
+    if findings.iter().all(|(_, finding, _)| is_whole(finding)) {
+        return Ok((latest, true));
+    }
+    let now = api.view.now();
+    let (mut counted, complete) = search::run(api, query.clone(), move |it, query| it.findings(query, now)).await?;
+    findings.retain_mut(|(fingerprint, finding, _)| {
+        let counted = counted.remove(fingerprint).filter(|_| !is_whole(finding));
+        let Some(FindingCounts { counts, newest, .. }) = counted else { return is_whole(finding) };
+        *finding = Arc::new(finding.with_counts(counts));
+        latest.insert(*fingerprint, newest);
+        true
+    });
+    Ok((latest, complete))
+}
+
+/// Returns the findings whose status is wanted.
+pub(crate) fn select(api: &Api, is_wanted: impl Fn(u128, Option<FindingStatus>) -> bool) -> Vec<Entry> {
+    let (now, mut found) = (api.view.now(), Vec::new());
+    api.view.read(&mut |state| {
+        let entries = state.tracked_findings().map(|(key, finding)| (key, finding, state.status_of(finding, now)));
+        let wanted = entries.filter(|(key, _, status)| is_wanted(*key, *status));
+        found.extend(wanted.map(|(key, finding, status)| (key, Arc::clone(finding), status)));
+    });
+    found
+}
+
+/// Reads the latest alerts of findings, as far as the history has them. Call it where blocking is permitted.
+pub(crate) fn read_latest<'a>(
+    api: &Api,
+    findings: impl Iterator<Item = &'a Entry>,
+    latest: &Latest,
+) -> HashMap<u128, HistoryAlert> {
+    let (mut ids, mut positions, mut found) = (Vec::new(), Vec::new(), Vec::new());
+    for (fingerprint, finding, _) in findings {
+        match latest.get(fingerprint) {
+            Some(position) => positions.push(*position),
+            None => ids.push(finding.latest),
+        }
+    }
+    let result = api.find_alerts(&ids, &Filter::default(), &mut found).and_then(|()| api.backend.alerts_at(&positions));
+    match result {
+        Ok(alerts) => found.extend(alerts),
+        Err(error) => tracing::warn!(error = %Chain(&error), "failed to read the latest alerts of findings"),
+    }
+    found.into_iter().map(|alert| (alert.fingerprint.0, alert)).collect()
+}
+
+/// Returns for each finding the receivers that still lack a notification about it.
+pub(crate) fn undelivered(api: &Api) -> HashMap<u128, BTreeSet<String>> {
+    let mut found: HashMap<u128, BTreeSet<String>> = HashMap::new();
+    api.view.read(&mut |state| {
+        state.undelivered().for_each(|(key, receiver)| found.entry(key).or_default().extend([receiver.to_string()]));
+    });
+    found
+}
+
+pub(crate) fn parse_status(text: &str) -> Result<FindingStatus, ApiError> {
+    let status = FindingStatus::ALL.into_iter().find(|status| status.name() == text);
+    let hint = "open, acknowledged, silenced or resolved";
+    status.ok_or_else(|| ApiError::parameter("status", format!("`{text}` is unknown"), hint))
+}
+
+/// Parses the status that a person sets.
+pub(crate) fn new_status(
+    status: &str,
+    classification: Option<String>,
+    note: String,
+    idle_timeout_ms: u64,
+) -> Result<NewStatus, ApiError> {
+    let note = bounded_text("note", note)?.into();
+    match parse_status(status)? {
+        FindingStatus::Open => Ok(NewStatus::Open),
+        FindingStatus::Acknowledged => Ok(NewStatus::Acknowledged { note, idle_timeout_ms }),
+        FindingStatus::Resolved => {
+            let name = classification.unwrap_or_default();
+            let classification = Classification::ALL.into_iter().find(|known| known.name() == name);
+            let hint = "true_positive, benign or false_positive";
+            let classification = classification
+                .ok_or_else(|| ApiError::parameter("classification", format!("`{name}` is unknown"), hint))?;
+            Ok(NewStatus::Resolved { classification, note })
+        }
+        FindingStatus::Silenced => Err(ApiError::parameter("status", "cannot be set to silenced", "create a silence")),
+    }
 }
 
 /// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
@@ -124,12 +217,18 @@ pub(crate) fn sort_by(findings: &mut [Entry], order: Order) {
 /// Default time without alerts after which an acknowledgement expires.
 const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
 
-/// Limit for that time.
-const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Limit for that time. A finding is removed after it, so such an acknowledgement lasts until somebody changes it.
+pub(crate) const UNTIL_RESOLVED_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Parses the time without alerts after which an acknowledgement expires.
 pub(crate) fn idle_timeout_ms(text: Option<&str>) -> Result<u64, ApiError> {
     let hint = "a time such as 30m or 1day, at most 30 days";
-    let idle_timeout = query::parse_duration("idle_timeout", text, IDLE_TIMEOUT_DEFAULT, IDLE_TIMEOUT_MAX, hint)?;
+    let idle_timeout = query::parse_duration(
+        "idle_timeout",
+        text,
+        IDLE_TIMEOUT_DEFAULT,
+        Duration::from_millis(UNTIL_RESOLVED_MS),
+        hint,
+    )?;
     Ok(u64::try_from(idle_timeout.as_millis()).unwrap_or(u64::MAX))
 }

@@ -4,6 +4,8 @@ pub(crate) mod alerts;
 pub(crate) mod audit;
 pub(crate) mod components;
 pub(crate) mod findings;
+pub(crate) mod incidents;
 pub(crate) mod notes;
 pub(crate) mod position;
+pub(crate) mod process_tree;
 pub(crate) mod search;

@@ -32,10 +32,7 @@ pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
     let mut findings = FindingStates::new();
     api.view.read(&mut |state| {
         findings = HashMap::from_iter(state.tracked_findings().map(|(fingerprint, finding)| {
-            let owner = finding.decision.as_ref().map(|decision| match decision {
-                Decision::Acknowledged(it) => it.owner.clone(),
-                Decision::Resolved(it) => it.owner.clone(),
-            });
+            let owner = finding.decision.as_ref().map(Decision::owner).cloned();
             let status = state.status_of(finding, now).map(FindingStatus::name);
             (Fingerprint(fingerprint).to_string(), FindingState { status, owner })
         }));

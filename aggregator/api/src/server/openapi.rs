@@ -11,12 +11,14 @@ use super::endpoint::{Endpoint, Operation};
 use crate::auth::Permission;
 
 /// Descriptions of parameters in paths, by the segments that end with the parameter.
-const PATH_PARAMETERS: [(&str, &str); 13] = [
+const PATH_PARAMETERS: [(&str, &str); 15] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),
     ("/aggregators/{name}", "Name in the certificate of the member."),
     ("/clients/{name}", "Name in the client certificate."),
     ("/alerts/{id}", "ID of the alert."),
+    ("/exceptions/{id}", "ID of the exception."),
+    ("/incidents/{id}", "ID of the incident, which is that of its first alert."),
     ("/members/{node}", "ID of the member."),
     ("/receivers/{name}", "Name of the receiver."),
     ("/rule-bundles/{version}", "Version of the bundle."),

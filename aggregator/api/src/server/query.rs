@@ -104,7 +104,7 @@ impl Parameters {
 
     fn take_condition(&mut self) -> Result<Option<SearchCondition>, ApiError> {
         let Some(text) = self.0.remove("condition").filter(|text| !text.trim().is_empty()) else { return Ok(None) };
-        SearchCondition::parse(&text).map(Some).map_err(|error| {
+        SearchCondition::parse_or_words(&text).map(Some).map_err(|error| {
             let hint =
                 error.hint.unwrap_or_else(|| "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned());
             ApiError::parameter("condition", format!("{} at offset {}", error.message, error.offset), hint)
@@ -210,6 +210,12 @@ pub(crate) fn parse_duration(
 fn parse_limit(text: &str) -> Result<usize, String> {
     let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
     limit.ok_or_else(|| format!("`{text}` is not a number from 1 to {LIMIT_MAX}"))
+}
+
+/// Parses the cursor of a list in the state: the number of items before the page.
+pub(crate) fn parse_offset(cursor: Option<&str>) -> Result<usize, ApiError> {
+    let text = cursor.filter(|text| !text.is_empty()).unwrap_or("0");
+    text.parse().map_err(|_| ApiError::parameter("cursor", format!("`{text}` is invalid"), hint("cursor")))
 }
 
 /// Parses the parameter `since` of another list.

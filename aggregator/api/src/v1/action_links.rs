@@ -13,12 +13,13 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
+use tiercel_history::Filter;
 use tiercel_notify::{ActionLink, LinkAction, LinkError, escape_html};
 use tiercel_state::{Author, AuthorKind, Matchers, NewStatus, Silence, UserAction};
 use uuid::Uuid;
 
-use crate::resources::findings;
-use crate::resources::findings::idle_timeout_ms;
+use crate::resources::findings::UNTIL_RESOLVED_MS;
+use crate::resources::{findings, incidents};
 use crate::server::body::bounded_text;
 use crate::server::readiness;
 use crate::{Api, ApiError};
@@ -88,12 +89,20 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
 
 async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
     let note: Text = bounded_text("note", note)?.into();
-    let status = NewStatus::Acknowledged { note: note.clone(), idle_timeout_ms: idle_timeout_ms(None)? };
+    let status = NewStatus::Acknowledged { note: note.clone(), idle_timeout_ms: UNTIL_RESOLVED_MS };
     let action = match link.action.clone() {
         LinkAction::Acknowledge { fingerprint, .. } => {
             UserAction::SetStatus { fingerprints: vec![fingerprint], status }
         }
         LinkAction::AcknowledgeGroup { fingerprints } => {
+            UserAction::SetStatus { fingerprints: findings::unresolved(api, fingerprints), status }
+        }
+        LinkAction::AcknowledgeIncident { id, root, .. } => {
+            // A record with one finding is removed when it ends.
+            let fingerprints = match incidents::record(api, id) {
+                Some(record) => incidents::fingerprints(api, &record, Filter::default()).await?,
+                None => vec![root],
+            };
             UserAction::SetStatus { fingerprints: findings::unresolved(api, fingerprints), status }
         }
         LinkAction::Silence { rule, hostname } => {
@@ -110,6 +119,7 @@ async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result
                 comment: note,
                 updated_at: now,
                 alerts: 0,
+                recurrence: None,
             })
         }
     };
@@ -124,22 +134,16 @@ async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result
 
 /// Returns the text of the button and a description.
 fn describe(action: &LinkAction) -> (&'static str, String) {
+    let acknowledge = |subject: String| {
+        let meaning = "you are working on it. Repetitions are not notified until it is resolved; new findings are";
+        ("Acknowledge", format!("Acknowledge {subject}: {meaning}."))
+    };
     match action {
-        LinkAction::Acknowledge { rule, resource, .. } => (
-            "Acknowledge",
-            format!(
-                "Acknowledge \"{rule}\" on {resource}: you take responsibility, and nobody else is notified until the \
-                 finding has been inactive for an hour."
-            ),
-        ),
-        LinkAction::AcknowledgeGroup { fingerprints } => (
-            "Acknowledge",
-            format!(
-                "Acknowledge the {} findings of this message: you take responsibility, and nobody else is notified until \
-                 they have been inactive for an hour.",
-                fingerprints.len()
-            ),
-        ),
+        LinkAction::Acknowledge { rule, resource, .. } => acknowledge(format!("\"{rule}\" on {resource}")),
+        LinkAction::AcknowledgeGroup { fingerprints } => {
+            acknowledge(format!("the {} findings of this message", fingerprints.len()))
+        }
+        LinkAction::AcknowledgeIncident { name, .. } => acknowledge(format!("the incident in {name}")),
         LinkAction::Silence { rule, hostname } => {
             let hosts = if hostname.is_empty() { "all hosts" } else { hostname };
             ("Silence for 2 h", format!("Silence \"{rule}\" on {hosts}: there are no notifications for 2 hours."))

@@ -19,6 +19,9 @@ use crate::{Api, ApiError, auth};
 pub(crate) struct ListQuery {
     /// Names of keys and output fields, separated by commas. Default: all.
     columns: Option<String>,
+    /// Whether the oldest alert is the first. Default: false.
+    #[serde(default)]
+    oldest_first: bool,
 }
 
 /// Searches the history.
@@ -29,7 +32,11 @@ pub(crate) async fn list(
     parameters: web::Query<ListQuery>,
 ) -> Result<Text<rest::Alerts>, ApiError> {
     let warnings = query::warnings(&query::matchers(&pairs)?);
-    let query = query::parse_page(pairs.into_inner(), &["columns"], wall_clock(), principal.scope()?)?;
+    let mut query =
+        query::parse_page(pairs.into_inner(), &["columns", "oldest_first"], wall_clock(), principal.scope()?)?;
+    if parameters.oldest_first {
+        (query.is_oldest_first, query.after) = (true, query.after.max(query.cursor.take()));
+    }
     let columns = parameters.into_inner().columns.and_then(|text| columns(&text));
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
     Ok(Text::new(page_json(&page, columns.as_deref(), &warnings)))

@@ -57,7 +57,7 @@ fn argument_name(rule: ArgumentRule) -> &'static str {
 /// Checks a condition. An empty one is valid and matches all alerts.
 pub(crate) async fn check(body: web::Json<rest::Condition>) -> Result<web::Json<rest::ConditionCheck>, ApiError> {
     let text = &body.condition;
-    let error = SearchCondition::parse(text).err().filter(|_| !text.trim().is_empty());
+    let error = SearchCondition::parse_or_words(text).err().filter(|_| !text.trim().is_empty());
     Ok(web::Json(rest::ConditionCheck { errors: error.map(|error| describe(text, error)).into_iter().collect() }))
 }
 

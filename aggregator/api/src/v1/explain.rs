@@ -157,6 +157,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
             | AlertOutcome::Acknowledged { .. }
             | AlertOutcome::Inhibited { .. }
             | AlertOutcome::Muted { .. }
+            | AlertOutcome::Expected { .. }
             | AlertOutcome::Silenced { .. } => None,
         },
     }))

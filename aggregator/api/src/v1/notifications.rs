@@ -80,6 +80,7 @@ pub(crate) async fn about(
         | AlertOutcome::Acknowledged { .. }
         | AlertOutcome::Inhibited { .. }
         | AlertOutcome::Muted { .. }
+        | AlertOutcome::Expected { .. }
         | AlertOutcome::Silenced { .. } => alert.cursor,
     };
     let mut notifications = Vec::new();
@@ -92,11 +93,12 @@ pub(crate) async fn about(
 
 /// Returns the steps up to the one that decided, in the order of their evaluation.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
-    const KINDS: [&str; 7] =
-        ["silence", "acknowledgement", "inhibition", "time_interval", "duplicate", "rate_limit", "route"];
+    const KINDS: [&str; 8] =
+        ["silence", "acknowledgement", "resolution", "inhibition", "time_interval", "duplicate", "rate_limit", "route"];
     let (decided, by, id) = match outcome {
         AlertOutcome::Silenced { by, author } => ("silence", author.to_string(), Some(by.to_string())),
         AlertOutcome::Acknowledged { by } => ("acknowledgement", by.to_string(), None),
+        AlertOutcome::Expected { by } => ("resolution", by.to_string(), None),
         AlertOutcome::Inhibited { by } => ("inhibition", String::new(), Some(by.to_string())),
         AlertOutcome::Muted { by } => ("time_interval", by.to_string(), None),
         AlertOutcome::Duplicate { of } => ("duplicate", String::new(), Some(of.to_string())),

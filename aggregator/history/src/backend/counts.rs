@@ -1,12 +1,12 @@
 //! Counts alerts over time and by value.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
 use tiercel_detection::field::Value;
 use tiercel_rest as rest;
-use tiercel_state::{AlertCounts, UnixMillis, rfc3339};
+use tiercel_state::{UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
 use crate::block::columns::{Column, FINGERPRINT, Part, column_of};
@@ -17,7 +17,7 @@ const VALUES_MAX: usize = 200_000;
 
 const SECOND_MS: u64 = 1_000;
 pub(crate) const HOUR_MS: u64 = 3_600 * SECOND_MS;
-const DAY_MS: u64 = 24 * HOUR_MS;
+pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Lengths of the steps of a histogram, except multiples of a day.
 const STEPS_MS: [u64; 17] = [
@@ -69,34 +69,9 @@ pub(super) fn fingerprints(
     Ok((found, stopped.is_none()))
 }
 
-fn fingerprint(value: &Option<Value<'_>>) -> Option<u128> {
+pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<u128> {
     let Some(Value::Text(text)) = value else { return None };
     u128::from_str_radix(text, 16).ok()
-}
-
-pub(super) fn findings(
-    backend: &(impl Backend + ?Sized),
-    query: &Query,
-    wanted: &HashSet<u128>,
-    now: UnixMillis,
-) -> Result<(HashMap<u128, AlertCounts>, bool), HistoryError> {
-    let mut found = HashMap::new();
-    let resolution = Some(Resolution { from: (now.0 - now.0 % HOUR_MS).saturating_sub(DAY_MS), step_ms: SECOND_MS });
-    let stopped = backend.count(query, &[FINGERPRINT, "hostname", "priority"], resolution, &mut |part, rows| {
-        let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
-        let keys: Vec<_> =
-            fingerprints.values.iter().map(|it| fingerprint(it).filter(|it| wanted.contains(it))).collect();
-        let hostnames: Vec<_> = hosts.values.iter().map(|value| texts("hostname", value).concat()).collect();
-        let priorities = priorities(&part.column("priority"));
-        for (row, alerts) in rows.into_iter().map(|row| (row as usize, part.alerts(row))) {
-            let Some(key) = keys[fingerprints.numbers[row] as usize] else { continue };
-            let at = UnixMillis(part.keys[row].0);
-            let priority = Priority::from_number(priorities[row]).unwrap_or(Priority::Debug);
-            let counts = found.entry(key).or_insert_with(|| AlertCounts::new(at, priority));
-            counts.add(alerts, at, priority, &hostnames[hosts.numbers[row] as usize]);
-        }
-    })?;
-    Ok((found, stopped.is_none()))
 }
 
 /// Counts alerts in at most `steps_max` steps up to `until`.
@@ -116,24 +91,26 @@ pub(super) fn histogram(
 
     let mut alerts: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
     let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
-    let start = if with_baseline { first_hour * HOUR_MS } else { from };
-    let query = Query { since: query.since.map(|_| UnixMillis(start.min(from))), until: Some(until), ..query.clone() };
-    let resolution = Some(Resolution { from, step_ms });
-    let reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
+    let query = Query { until: Some(until), ..query.clone() };
+    // The first step can begin before the range, but has only the alerts within it: the sum is what a search lists.
+    let mut reason = backend.count(&query, &["priority"], Some(Resolution { from, step_ms }), &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
         for row in rows {
-            let at = part.keys[row as usize].0;
-            let alerts_in_row = part.alerts(row);
-            if with_baseline {
-                *hours.entry(at / HOUR_MS).or_default() += alerts_in_row;
-            }
-            if at >= from {
-                let counts = alerts.entry(priorities[row as usize]).or_insert_with(|| vec![0_u64; steps]);
-                let step = usize::try_from((at - from) / step_ms).ok();
-                step.and_then(|step| counts.get_mut(step)).into_iter().for_each(|count| *count += alerts_in_row);
-            }
+            let counts = alerts.entry(priorities[row as usize]).or_insert_with(|| vec![0_u64; steps]);
+            let step = part.keys[row as usize].0.checked_sub(from).and_then(|it| usize::try_from(it / step_ms).ok());
+            step.and_then(|step| counts.get_mut(step)).into_iter().for_each(|count| *count += part.alerts(row));
         }
     })?;
+    let has_baseline = with_baseline && first_hour + 24 <= until.0 / HOUR_MS;
+    if has_baseline {
+        let [since, until] = [first_hour, until.0 / HOUR_MS - 23].map(|hour| Some(UnixMillis(hour * HOUR_MS)));
+        let resolution = Some(Resolution { from: 0, step_ms: HOUR_MS });
+        let stopped = backend.count(&Query { since, until, ..query }, &[], resolution, &mut |part, rows| {
+            rows.into_iter()
+                .for_each(|row| *hours.entry(part.keys[row as usize].0 / HOUR_MS).or_default() += part.alerts(row));
+        })?;
+        reason = reason.or(stopped);
+    }
 
     let usual = |step: u64| {
         let hour = (from + step * step_ms) / HOUR_MS;
@@ -143,7 +120,6 @@ pub(super) fn histogram(
         let median = counts.get(counts.len() / 2).copied().unwrap_or_default();
         median as f64 * step_ms as f64 / HOUR_MS as f64
     };
-    let has_baseline = with_baseline && first_hour + 24 <= until.0 / HOUR_MS;
     let named = |(number, counts)| (priority_name(number), counts);
     Ok(rest::Histogram {
         from: rfc3339(UnixMillis(from)),
@@ -223,7 +199,7 @@ fn entry<'m, T: Default>(counts: &'m mut FxHashMap<String, T>, text: String, lef
     Some(counts.entry(text).or_default())
 }
 
-fn priorities(column: &Column<'_>) -> Vec<u8> {
+pub(super) fn priorities(column: &Column<'_>) -> Vec<u8> {
     let number = |value: &Option<Value<'_>>| match value {
         Some(Value::Unsigned(number)) => u8::try_from(*number).unwrap_or(u8::MAX),
         Some(_) | None => u8::MAX,
@@ -258,7 +234,7 @@ fn count(
 }
 
 /// Returns a value as text, or the items of a list.
-fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
+pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
     match value {
         None => Vec::new(),
         Some(Value::List(items)) => items.iter().map(|item| item.to_field_value().to_string()).collect(),

@@ -1,17 +1,19 @@
 //! Where searches find alerts: in the files of this node, or in a database.
 
 pub(crate) mod counts;
+pub(crate) mod tallies;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{AlertCounts, UnixMillis};
+use tiercel_state::UnixMillis;
 use tokio::sync::Semaphore;
 
+use self::tallies::{FindingCounts, IncidentCounts, Occurrences};
 use super::block::columns::Part;
-use super::{FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
+use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
 /// Gets a part of the history and its matching rows.
 pub(super) type Visit<'a> = dyn FnMut(&Part, Vec<u32>) + 'a;
@@ -30,11 +32,19 @@ pub trait Backend: Debug + Send + Sync {
     /// Permits for searches that run at the same time; others wait.
     fn permits(&self) -> &'static Semaphore;
 
-    /// Returns one page, newest first.
+    /// Whether the values of matching alerts are sent over a network, so that a count needs a narrow filter.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// Returns one page.
     fn query(&self, query: &Query) -> Result<Page, HistoryError>;
 
     /// Returns those of the alerts that exist and match the filter.
     fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError>;
+
+    /// Returns the alerts at these positions, in any order.
+    fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError>;
 
     /// Returns when the oldest alert was received.
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError>;
@@ -59,15 +69,25 @@ pub trait Backend: Debug + Send + Sync {
         counts::fingerprints(self, query)
     }
 
-    /// Counts the matching alerts of some findings, and returns whether all were read. Times may be rounded down: to seconds
-    /// within the last day, and to hours before.
-    fn findings(
+    /// Counts the matching alerts of each finding. This and the following functions also return whether all were read.
+    fn findings(&self, query: &Query, now: UnixMillis) -> Result<(HashMap<u128, FindingCounts>, bool), HistoryError> {
+        tallies::findings(self, query, now)
+    }
+
+    /// Counts the matching alerts of each incident.
+    fn incidents(&self, query: &Query) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
+        tallies::incidents(self, query)
+    }
+
+    /// Counts the matching alerts in which things occur. `thing` gets one of `fields` and its value, and returns the number of
+    /// what that names.
+    fn occurrences(
         &self,
         query: &Query,
-        wanted: &HashSet<u128>,
-        now: UnixMillis,
-    ) -> Result<(HashMap<u128, AlertCounts>, bool), HistoryError> {
-        counts::findings(self, query, wanted, now)
+        fields: &[&str],
+        thing: &dyn Fn(&str, &str) -> Option<usize>,
+    ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
+        tallies::occurrences(self, query, fields, thing)
     }
 
     /// Counts alerts in at most `steps_max` steps up to `until`, and compares with the previous days if `with_baseline` is

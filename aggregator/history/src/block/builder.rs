@@ -7,7 +7,7 @@ use tiercel_alert::Fingerprint;
 use tiercel_proto::view::{AlertView, ValueView, visit_processes};
 use tiercel_state::{AlertOutcome, ArchiveCursor, Sender};
 
-use super::columns::{ColumnsBuilder, Property};
+use super::columns::{ColumnsBuilder, INCIDENT, Property, is_hidden};
 use super::values::{self, LIST, LIST_END, TEXT, UNSIGNED};
 use super::{Block, Details, Summary, id_hash};
 use crate::record::{Row, Span, StoredOutcome};
@@ -162,7 +162,10 @@ impl OpenBlock {
                 bytes.push(LIST_END);
             });
         }
-        for (name, value) in &alert.fields {
+        if let Some(incident) = row.incident {
+            columns.set_field(INCIDENT, |bytes| values::put_display(bytes, TEXT, incident));
+        }
+        for (name, value) in alert.fields.iter().filter(|(name, _)| !is_hidden(name)) {
             columns.set_field(name, |bytes| match value {
                 ValueView::Text(text) => values::put_text(bytes, text),
                 ValueView::Other(value) => values::put(bytes, value),

@@ -12,10 +12,10 @@ use regex::bytes::Regex;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use tiercel_alert::Text;
 use tiercel_detection::field::Value;
-use tiercel_detection::search::{SearchField, WORD_SEPARATORS};
+use tiercel_detection::search::{self, SearchField, WORD_SEPARATORS};
 
 use super::values::{self, END, FIELD, LIST, LIST_END, TEXT, UNSIGNED};
-use crate::record::Key;
+use crate::record::{Cursor, Key};
 
 /// Column with the agent, and PID and start time of the process and its ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
@@ -26,6 +26,17 @@ pub(crate) const TACTIC: &str = "\0tactic";
 pub(crate) const OUTCOME: &str = "\0outcome";
 pub(crate) const NOTIFIED: &str = "\0notified";
 pub(crate) const FINGERPRINT: &str = "\0fingerprint";
+
+/// Follows the properties, if an alert of the block has an incident. So the format of blocks has not changed for it.
+pub(crate) const INCIDENT: &str = "\0incident";
+
+/// The names of the ancestors in the fields and the processes of an alert. It is not stored, but made for a search.
+pub(crate) const ANCESTORS: &str = "\0ancestors";
+
+/// Whether a column after the properties is no output field.
+pub(super) fn is_hidden(name: &str) -> bool {
+    name == INCIDENT || name == ANCESTORS
+}
 
 /// Stands for the searchable texts of an alert other than its message and its host name.
 pub(crate) const OTHER_TEXT: &str = "\0text";
@@ -105,7 +116,7 @@ impl ColumnsBuilder {
         });
         let Some(value) = self.columns[index].set(self.rows, put) else { return };
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
-        if is_text && index < 1 << 12 && self.last_fields.len() < REFERENCES_MAX {
+        if is_text && !is_hidden(name) && index < 1 << 12 && self.last_fields.len() < REFERENCES_MAX {
             self.last_fields.push((index, value.start + 1..value.end));
         }
     }
@@ -208,6 +219,8 @@ pub(crate) fn column_of(name: &str) -> &str {
         "tactic" => TACTIC,
         "outcome" => OUTCOME,
         "notified" => NOTIFIED,
+        "incident" => INCIDENT,
+        search::ANCESTORS => ANCESTORS,
         "fingerprint" | "status" | "owner" => FINGERPRINT,
         _ => name,
     }
@@ -228,6 +241,8 @@ pub struct Part {
     pub(crate) keys: Vec<Key>,
     /// Number of alerts in each row; empty if each row is one.
     pub(crate) alerts: Vec<u64>,
+    /// If a row has several alerts, `keys` has the position of the newest, and this that of the oldest.
+    pub(crate) oldest: Vec<Key>,
     /// As from [`ColumnsBuilder::encode`], but those that were not read are empty.
     pub(crate) columns: Vec<(String, Vec<u8>)>,
 }
@@ -297,6 +312,12 @@ impl Part {
     /// Returns the number of alerts in a row.
     pub(crate) fn alerts(&self, row: u32) -> u64 {
         self.alerts.get(row as usize).copied().unwrap_or(1)
+    }
+
+    /// Returns the positions of the oldest and the newest alert in a row.
+    pub(crate) fn ends(&self, row: u32) -> [Cursor; 2] {
+        let newest = self.keys[row as usize];
+        [self.oldest.get(row as usize).copied().unwrap_or(newest), newest].map(Cursor::from_key)
     }
 
     pub(super) fn cells(&self) -> Vec<Cells<'_>> {
@@ -370,7 +391,7 @@ impl Part {
     /// Returns for each row whether one of its searchable values contains the text.
     fn find_in_values(&self, text: &Regex) -> Vec<bool> {
         let mut rows = vec![false; self.keys.len()];
-        for (_, bytes) in &self.columns[Property::Output as usize..] {
+        for (_, bytes) in self.columns[Property::Output as usize..].iter().filter(|(name, _)| !is_hidden(name)) {
             // Searching all values at once takes less time than searching each, and most columns do not have the text.
             let values = bytes.get(2 * rows.len()..).unwrap_or_default();
             let mut next = text.shortest_match(values);

@@ -18,12 +18,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Text, Timestamp};
+use tiercel_detection::search::names_ancestor;
 use tiercel_proto::{AlertId, v1};
 use tiercel_state::{ArchiveAlert, ArchiveCursor, Sender, UnixMillis};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::builder::{BYTES_MAX, BlockWriter, ROWS_MAX};
-use self::columns::{OUTPUT, PROPERTIES, Part, Property};
+use self::columns::{ANCESTORS, ColumnsBuilder, INCIDENT, OUTPUT, PROPERTIES, Part, Property, is_hidden};
 use crate::HistoryError;
 use crate::record::{Cursor, Span, StoredOutcome};
 
@@ -343,7 +344,29 @@ impl Reader {
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
         let keys = self.cursors()?.into_iter().map(|cursor| Cursor::from(cursor).key()).collect();
         let columns = self.header.columns.iter().map(|(name, _)| (name.clone(), Vec::new())).collect();
-        self.add_columns(Part { keys, alerts: Vec::new(), columns }, names)
+        let part = self.add_columns(Part { keys, alerts: Vec::new(), oldest: Vec::new(), columns }, names)?;
+        if names.contains(&ANCESTORS) { self.add_ancestors(part) } else { Ok(part) }
+    }
+
+    fn add_ancestors(&mut self, part: Part) -> io::Result<Part> {
+        let fields: Vec<String> =
+            part.columns.iter().map(|(name, _)| name.clone()).filter(|it| names_ancestor(it)).collect();
+        let mut part = self.add_columns(part, &Vec::from_iter(fields.iter().map(String::as_str)))?;
+        let columns: Vec<_> = fields.iter().map(|name| part.column(name)).collect();
+        let details = self.section(self.header.lists[3])?;
+        let (mut rest, mut builder) = (&*details, ColumnsBuilder::default());
+        for row in (0..).take(part.keys.len()) {
+            let details: Details<'_>;
+            (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+            let printed = columns.iter().filter_map(|column| Some(column.value(row)?.to_field_value().to_string()));
+            let processes = v1::AlertProcesses::decode(details.processes).unwrap_or_default().processes;
+            let started_by =
+                processes.iter().skip(1).filter_map(|it| it.command_line.split(' ').next().map(str::to_owned));
+            builder.add_row();
+            builder.set_texts(ANCESTORS, &printed.chain(started_by).collect::<Vec<_>>());
+        }
+        part.columns.extend(builder.encode().filter(|(name, _)| name == ANCESTORS));
+        Ok(part)
     }
 
     fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
@@ -376,6 +399,8 @@ impl Reader {
         let mut fields: Vec<(Text, _)> =
             part.columns.iter().map(|(name, _)| name.as_str().into()).zip(&columns).collect();
         fields.drain(..PROPERTIES.len());
+        let incidents = fields.iter().find(|(name, _)| **name == *INCIDENT).map(|(_, cells)| *cells);
+        fields.retain(|(name, _)| !is_hidden(name));
         fields.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         let details = self.section(self.header.lists[3])?;
         let (mut rest, mut rows, mut alerts) = (&*details, rows.iter().peekable(), Vec::new());
@@ -410,6 +435,7 @@ impl Reader {
                 log_index: cursor.log_index,
                 log_offset: cursor.offset,
                 fingerprint: Fingerprint(fingerprint),
+                incident: incidents.and_then(|cells| text(values::field_value(cells.get(row))).parse().ok()),
                 seen: details.seen,
                 outcome: details.outcome.to_outcome(),
                 sender,

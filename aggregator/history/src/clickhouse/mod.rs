@@ -39,6 +39,7 @@ const GROUPS_MAX: usize = 50_000;
 const SEARCHES_MAX: usize = 8;
 
 const NEWEST_FIRST: &str = "ORDER BY received_at DESC, log_index DESC, log_offset DESC";
+const OLDEST_FIRST: &str = "ORDER BY received_at, log_index, log_offset";
 
 /// The history in a table of ClickHouse.
 #[derive(Debug)]
@@ -60,14 +61,14 @@ pub struct ClickHouseOptions {
 /// What the rows of a result are.
 #[derive(Debug, Clone, Copy)]
 enum Rows {
-    /// The newest alerts, at most this number.
-    Alerts(usize),
+    /// The first alerts in this order, at most this number.
+    Alerts(&'static str, usize),
     /// All alerts with equal values, and with equal times within the resolution.
     Groups(Option<Resolution>),
 }
 
-/// Position, number of alerts, and values of each column.
-type Row = (u64, u64, u32, u64, Vec<Vec<String>>);
+/// Positions of the newest and the oldest alert, number of alerts, and values of each column.
+type Row = (Key, Key, u64, Vec<Vec<String>>);
 
 impl ClickHouse {
     /// Checks the options; opens no connection.
@@ -94,50 +95,56 @@ impl ClickHouse {
 
     /// Reads the values of columns.
     fn read(&self, mut sql: Sql, columns: &BTreeSet<&str>, rows: Rows) -> Result<Part, HistoryError> {
+        let position = format!("({AT}, log_index, log_offset)");
         let (key, end) = match rows {
-            Rows::Alerts(limit) => (format!("{AT}, log_index, log_offset, 1"), format!("{NEWEST_FIRST} LIMIT {limit}")),
+            Rows::Alerts(order, limit) => (format!("{position}, {position}, 1"), format!("{order} LIMIT {limit}")),
             Rows::Groups(resolution) => {
-                let at = resolution.map_or("0".to_owned(), |Resolution { from, step_ms }| {
-                    format!("{AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})", step_ms.min(HOUR_MS))
+                let step = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
+                    format!(", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})", step_ms.min(HOUR_MS))
                 });
-                (format!("{at}, 0, 0, count()"), format!("GROUP BY ALL ORDER BY count() DESC LIMIT {GROUPS_MAX}"))
+                let end = format!("GROUP BY texts{step} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
+                (format!("max({position}), min({position}), count()"), end)
             }
         };
         let values: Vec<String> = columns.iter().map(|name| sql.column(name).into_list()).collect();
-        let result = self.select(&format!("{key}, [{}]::Array(Array(String))", values.join(", ")), &sql, &end)?;
+        let result =
+            self.select(&format!("{key}, [{}]::Array(Array(String)) AS texts", values.join(", ")), &sql, &end)?;
         let mut builder = ColumnsBuilder::default();
-        let (mut keys, mut alerts) = (Vec::new(), Vec::new());
+        let (mut keys, mut oldest, mut alerts) = (Vec::new(), Vec::new(), Vec::new());
         for line in result.lines().take(GROUPS_MAX) {
-            let (at, log_index, log_offset, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
+            let (newest, first, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
             builder.add_row();
             columns.iter().zip(values).for_each(|(name, texts)| builder.set_texts(name, &texts));
-            keys.push((at, log_index, log_offset));
+            keys.push(newest);
+            oldest.push(first);
             alerts.push(count);
         }
-        Ok(Part { keys, alerts, columns: builder.encode().collect() })
+        Ok(Part { keys, alerts, oldest, columns: builder.encode().collect() })
     }
 
-    /// Returns the positions of matching alerts, the newest first, and where the search stopped. If `alert_ids` are given,
+    /// Returns the positions of matching alerts, in the order of the query, and where the search stopped. If `alert_ids` are given,
     /// the others do not match.
     fn positions(&self, query: &Query, alert_ids: &[AlertId]) -> Result<(Vec<Key>, Option<Cursor>), HistoryError> {
         let started = Instant::now();
         let mut query = query.clone();
         let mut found: Vec<Key> = Vec::new();
+        let order = if query.is_oldest_first { OLDEST_FIRST } else { NEWEST_FIRST };
         loop {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
             let rest = sql.add_filter(&query.filter);
             let left = query.limit - found.len();
             let limit = if rest.is_empty() { left } else { SCANNED_ALERTS };
-            let part = self.read(sql, &rest.columns().collect(), Rows::Alerts(limit))?;
+            let part = self.read(sql, &rest.columns().collect(), Rows::Alerts(order, limit))?;
             found.extend(select_all(&rest, &part).iter().take(left).map(|row| part.keys[*row as usize]));
             let is_full = found.len() >= query.limit;
-            query.cursor = if is_full { found.last() } else { part.keys.last() }.map(|key| Cursor::from_key(*key));
+            let last = if is_full { found.last() } else { part.keys.last() }.map(|key| Cursor::from_key(*key));
+            *if query.is_oldest_first { &mut query.after } else { &mut query.cursor } = last;
             if !is_full && part.keys.len() < limit {
                 return Ok((found, None));
             }
             if is_full || query.cancelled.load(Ordering::Relaxed) || started.elapsed() > PAGE_TIME_MAX {
-                return Ok((found, query.cursor));
+                return Ok((found, last));
             }
         }
     }
@@ -171,6 +178,10 @@ impl Backend for ClickHouse {
         &PERMITS
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         let head = self.first(NEWEST_FIRST)?;
         // Newer alerts follow after `head`.
@@ -179,12 +190,20 @@ impl Backend for ClickHouse {
             Cursor { received_at, position }
         });
         let (positions, next_cursor) = self.positions(&Query { cursor: query.cursor.or(end), ..query.clone() }, &[])?;
-        Ok(Page { alerts: self.alerts(&positions)?, next_cursor, head, missing: None })
+        let mut alerts = self.alerts(&positions)?;
+        if query.is_oldest_first {
+            alerts.reverse();
+        }
+        Ok(Page { alerts, next_cursor, head, missing: None })
     }
 
     fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError> {
         let query = Query { filter: filter.clone(), limit: alert_ids.len(), ..Query::default() };
         self.alerts(&self.positions(&query, alert_ids)?.0)
+    }
+
+    fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError> {
+        self.alerts(&Vec::from_iter(positions.iter().map(|position| position.key())))
     }
 
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError> {

@@ -9,7 +9,9 @@ use tiercel_detection::field::FieldType;
 use tiercel_detection::search::{SearchCondition, SearchField};
 use tiercel_proto::AlertId;
 
-use crate::block::columns::{FINGERPRINT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of};
+use crate::block::columns::{
+    ANCESTORS, FINGERPRINT, INCIDENT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of,
+};
 use crate::record::Key;
 use crate::{Filter, Query};
 
@@ -114,9 +116,10 @@ impl Sql {
         }
     }
 
-    /// Selects alerts by their positions, which are sorted from the newest to the oldest.
+    /// Selects alerts by their positions.
     pub(super) fn add_positions(&mut self, positions: &[Key]) {
-        let [newest, oldest] = [positions.first(), positions.last()].map(|key| time(key.map_or(0, |key| key.0)));
+        let [newest, oldest] =
+            [positions.iter().max(), positions.iter().min()].map(|key| time(key.map_or(0, |key| key.0)));
         let positions: Vec<String> = positions.iter().map(|key| position(*key)).collect();
         self.conditions.push(format!("received_at BETWEEN {oldest} AND {newest}"));
         self.conditions.push(format!("(received_at, log_index, log_offset) IN ({})", positions.join(", ")));
@@ -153,6 +156,14 @@ impl Sql {
             OUTPUT => text(MESSAGE),
             OUTCOME => text("outcome"),
             FINGERPRINT => text("fingerprint"),
+            // Tables need no new column for these two.
+            INCIDENT => list("arrayFilter(x -> x != '', [JSONExtractString(alert, 'tiercel', 'incident')])".to_owned()),
+            ANCESTORS => list(
+                "arrayConcat(arrayFlatten(arrayFilter((x, name) -> name = 'proc.pname' OR startsWith(name, 'proc.aname'), \
+                 mapValues(fields), mapKeys(fields))), arrayMap(x -> splitByChar(' ', JSONExtractString(x, 'command_line'))[1], \
+                 arraySlice(JSONExtractArrayRaw(alert, 'tiercel', 'processes'), 2)))"
+                    .to_owned(),
+            ),
             NOTIFIED => list("notified".to_owned()),
             TACTIC => list("arrayMap(x -> substring(x, 7), arrayFilter(x -> startsWith(x, 'mitre_'), tags))".to_owned()),
             OTHER_TEXT => text(&format!("arrayStringConcat(arrayConcat([rule], tags, {VALUES}), char(0))")),

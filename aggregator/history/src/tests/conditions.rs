@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use crate::backend::counts::HOUR_MS;
 use crate::store::Store;
-use crate::tests::{agent, record, store_with};
+use crate::tests::{agent, alert_id, record, store_with};
 use crate::{Backend, ClickHouse, ClickHouseOptions, FacetQuery, Filter, HistoryAlert, ProcessFilter, Query};
 
 const ALERTS: u64 = 80;
@@ -254,15 +254,45 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
     loop {
         let page = backend.query(&query).unwrap();
         alerts.extend(page.alerts);
-        query.cursor = page.next_cursor;
-        if query.cursor.is_none() {
+        *if query.is_oldest_first { &mut query.after } else { &mut query.cursor } = page.next_cursor;
+        if page.next_cursor.is_none() {
             return alerts;
         }
     }
 }
 
+/// Every third alert has no incident, and every second one has nginx above the ancestors that its fields name.
+fn check_incidents_and_ancestors(backend: &dyn Backend) {
+    let numbers = |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
+    assert_eq!(find(backend, &search(&format!("incident = {}", alert_id(1, 0)))), numbers(|n| n % 3 == 1));
+    assert_eq!(find(backend, &search("not incident exists")), numbers(|n| n % 3 == 0));
+    assert_eq!(find(backend, &search("proc.aname = nginx")), numbers(|n| n % 2 == 0));
+    assert_eq!(find(backend, &search("proc.aname = cron")), numbers(|n| n % 5 == 0));
+    // A process is not its own ancestor, and the ID of an incident is no text of an alert.
+    assert_eq!(find(backend, &search(&format!("proc.aname = cat or \"{}\"", alert_id(1, 0)))), []);
+}
+
+/// Returns what the pages of findings and incidents count, in a form that can be compared.
+fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
+    let (findings, _) = backend.findings(query, UnixMillis(ALERTS * HOUR_MS)).unwrap();
+    let (incidents, _) = backend.incidents(query).unwrap();
+    let (things, _) = backend.occurrences(query, &["my.number", "proc.exe"], &|_, value| Some(value.len())).unwrap();
+    assert!(!findings.is_empty() && !incidents.is_empty() && !things.is_empty());
+    let alerts = backend.alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest))).unwrap();
+    let incidents = incidents.into_iter().map(|(id, it)| {
+        format!("{:?}", (id, it.occurrences, it.tactics, std::collections::BTreeSet::from_iter(it.fingerprints)))
+    });
+    let mut lines = Vec::from_iter(incidents);
+    lines.extend(findings.iter().map(|it| format!("{it:?}")));
+    lines.extend(things.iter().map(|it| format!("{it:?}")));
+    lines.extend(alerts.iter().map(|it| format!("{it:?}")));
+    lines.sort();
+    lines
+}
+
 /// Compares everything that searches return.
 fn compare(store: &Store, database: &ClickHouse) {
+    check_incidents_and_ancestors(database);
     for condition in PROPERTIES {
         let query = search(condition);
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
@@ -273,20 +303,25 @@ fn compare(store: &Store, database: &ClickHouse) {
         prefix: String::new(),
         top: 5,
     };
-    for condition in ["rule exists", "proc.pid > 0 and proc.exe regex \"[a-z]+\"", "my.number > 5"] {
+    for condition in ["rule exists", "my.number > 0 and my.text regex \"[a-z]+\"", "my.number > 5"] {
         let query = search(condition);
         let until = UnixMillis((ALERTS + 1) * HOUR_MS);
         let histogram = |backend: &dyn Backend| backend.histogram(&query, until, 10, true).unwrap();
         assert_eq!(histogram(database), histogram(store), "{condition}");
         assert_eq!(database.facets(&query, &wanted).unwrap(), store.facets(&query, &wanted).unwrap(), "{condition}");
+        assert_eq!(tallies(database, &query), tallies(store, &query), "{condition}");
         let query = Query { limit: 30, ..query };
-        assert_eq!(read_pages(database, &query), read_pages(store, &query), "{condition}");
+        let mut alerts = read_pages(store, &query);
+        assert_eq!(read_pages(database, &query), alerts, "{condition}");
+        alerts.reverse();
+        assert_eq!(read_pages(database, &Query { is_oldest_first: true, ..query }), alerts, "{condition}");
     }
     let newest = Query { limit: 1, ..Query::default() };
     assert_eq!(database.query(&newest).unwrap(), store.query(&newest).unwrap());
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"").unwrap().condition().unwrap();
     let processes = vec![ProcessSummary {
         tree: None,
+        origin: None,
         pid: 7,
         started_at: Timestamp(5_000_000_000),
         exe_path: "".into(),
@@ -345,6 +380,7 @@ fn check_conditions(server: Option<&Server>) {
             let mut fields = fields.clone();
             fields.insert("my.text".to_owned(), [json!("x"), json!(7), json!(["x", "y"]), json!(null)][pick(4)].clone());
             fields.insert("my.number".to_owned(), json!(n % 9));
+            fields.extend((n % 5 == 0).then(|| ("proc.aname[9]".to_owned(), json!("cron"))));
             let tags = [json!([]), json!(["T1003"]), json!(["T1003", "container", "mitre_execution"])];
             let alert = json!({
                 "rule": rule, "priority": priority.name(), "hostname": host, "source": "syscall", "output_fields": fields,
@@ -354,11 +390,15 @@ fn check_conditions(server: Option<&Server>) {
             record.fingerprint = n.into();
             record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
-            record.processes = v1::AlertProcesses { processes: vec![process] }.encode_to_vec().into();
+            let named = |command: &str| v1::Process { command_line: command.to_owned(), ..process.clone() };
+            let processes = ["cat x", "sh -c cat x", "nginx -g daemon"][..3 - pick(2)].iter().copied().map(named).collect();
+            record.processes = v1::AlertProcesses { processes }.encode_to_vec().into();
+            record.incident = (n % 3 > 0).then(|| alert_id(n % 3, 0));
             record
         })
         .collect();
     let (_directory, store) = store_with(&records, 40);
+    check_incidents_and_ancestors(&store);
     let database = server.map(|server| server.database(&store));
     database.iter().for_each(|database| compare(&store, database));
 

@@ -53,6 +53,7 @@ fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, 
         _ => AlertOutcome::NoRoute,
     };
     Row {
+        incident: None,
         cursor: ArchiveCursor { received_at: UnixMillis(at), log_index, offset, number: log_index },
         alert_id: alert_id(log_index, offset),
         fingerprint: u128::from(log_index % 2),

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Text, Timestamp};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification, RateLimitSummary, Sender, UnixMillis,
-    rfc3339,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification, RateLimitSummary, Sender,
+    UnixMillis, rfc3339,
 };
 
 /// Event source of groups and summaries.
@@ -41,6 +41,9 @@ struct Envelope<'a> {
     last_seen: String,
     /// Number of alerts in this notification.
     alerts: u64,
+    /// For receivers that get one thread for an incident.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    incident: Option<Value>,
     #[serde(flatten)]
     content: EnvelopeContent<'a>,
 }
@@ -95,8 +98,11 @@ struct Example {
     alert: Value,
 }
 
-/// Identifies the finding, group or rule of a notification for its receiver.
+/// Identifies the thread, finding, group or rule of a notification for its receiver.
 pub(crate) fn key(notification: &Notification) -> String {
+    if let Some(thread) = &notification.incident {
+        return Fingerprint(thread.root).to_string();
+    }
     match &notification.content {
         Content::Finding(finding) => finding.fingerprint.to_string(),
         // Nothing resolves a summary, so its incident would swallow those of all later storms.
@@ -137,6 +143,9 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
         first_seen: rfc3339(first_seen),
         last_seen: rfc3339(last_seen),
         alerts,
+        incident: notification.incident.as_ref().map(|IncidentThread { record, is_reply, .. }| {
+            json!({"id": record.id.to_string(), "name": &*record.name, "findings": record.findings.len(), "reply": is_reply})
+        }),
         content,
     }
 }
@@ -254,7 +263,7 @@ const EXAMPLES_MAX: usize = 5;
 /// Resources that a text names. The document contains all.
 const RESOURCES_NAMED_MAX: usize = 30;
 
-fn names<'a>(resources: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn names<'a>(resources: impl IntoIterator<Item = &'a str>) -> String {
     let mut resources = resources.into_iter();
     let named: Vec<&str> = resources.by_ref().take(RESOURCES_NAMED_MAX).collect();
     let named = named.join(", ");
@@ -303,7 +312,7 @@ const HOSTS_NAMED_MAX: usize = 10;
 
 /// Names one host of each sender before the others, so that a sender that invents host names cannot hide other senders.
 /// Hosts without a notification of their own are first.
-fn top_hosts(summary: &RateLimitSummary) -> String {
+pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
     let order = |host: &HostAlerts| (host.is_notified, Reverse(host.alerts));
     let mut hosts: Vec<_> = summary.hosts.iter().collect();
     hosts.sort_by_key(|((sender, _), host)| (sender, order(host)));

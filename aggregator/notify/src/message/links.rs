@@ -7,9 +7,10 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tiercel_alert::{Alert, FieldValue, Text};
+use tiercel_proto::AlertId;
 use tiercel_state::{Content, LinkKey, Notification, NotificationEvent, NotificationId, UnixMillis};
 
-use super::percent_encode;
+use super::{percent_encode, shorten};
 
 /// How long signed links are valid: longer than any weekend.
 const VALID_MS: u64 = 7 * 24 * 3_600_000;
@@ -19,6 +20,9 @@ const URL_CHARS_MAX: usize = 600;
 
 /// Output field with the URL of a runbook, as the annotation of Prometheus alerts.
 const RUNBOOK_FIELD: &str = "runbook_url";
+
+/// Limit for the name of an incident in a link.
+const NAME_CHARS_MAX: usize = 60;
 
 /// Length of a signature.
 const TAG_BYTES: usize = 32;
@@ -59,6 +63,8 @@ pub enum LinkAction {
     },
     /// The findings of a message about a group. A message with more than about 15 has no room for this link.
     AcknowledgeGroup { fingerprints: Vec<u128> },
+    /// The findings that an incident has when the link is used, or else the one that has begun its thread.
+    AcknowledgeIncident { id: AlertId, root: u128, name: Text },
 }
 
 /// Why a signed link is rejected.
@@ -92,9 +98,15 @@ impl ActionLink {
     }
 }
 
-/// Returns the URL of the alert in the web UI, or that of a search for several alerts.
+/// Returns the URL of the incident or the alert in the web UI, or that of a search for several alerts.
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
+    // The first message is read when further findings have arrived. Without them, the page shows the first alert.
+    let is_first = |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
+    if let Some(thread) = notification.incident.as_ref().filter(|it| it.record.is_incident() || is_first(it.record.id))
+    {
+        return format!("{external_url}/incidents/{}", thread.record.id);
+    }
     if let Content::Finding(finding) = &notification.content
         // Notifications without quorum and watchdogs are not in the history.
         && !notification.without_quorum
@@ -123,7 +135,7 @@ pub(super) fn all(notification: &Notification, alert: &Alert, external_url: Opti
             };
             actions(notification, alert).into_iter().map(sign).collect::<Vec<_>>()
         });
-        links.push(Link { text: "Open alerts", url: web_ui(external_url, notification, alert) });
+        links.push(Link { text: "Open", url: web_ui(external_url, notification, alert) });
         links.extend(actions);
     }
     let runbook = alert.fields.iter().find(|(name, _)| &**name == RUNBOOK_FIELD);
@@ -144,6 +156,10 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
     let mut actions = Vec::new();
     let is_open = matches!(notification.event, NotificationEvent::Alert | NotificationEvent::Open);
     match &notification.content {
+        _ if let Some(thread) = notification.incident.as_ref().filter(|_| is_open) => {
+            let (id, root, name) = (thread.record.id, thread.root, shorten(&thread.record.name, NAME_CHARS_MAX).into());
+            actions.push(("Acknowledge", LinkAction::AcknowledgeIncident { id, root, name }));
+        }
         Content::Finding(finding) if is_open => {
             let acknowledge = LinkAction::Acknowledge {
                 fingerprint: finding.fingerprint.0,
@@ -178,10 +194,7 @@ mod tests {
         let key = LinkKey([7; 32]);
         let notification = Notification { link_key: Some(key.clone()), ..examples::finding() };
         let links = all(&notification, &super::super::document::as_alert(&notification), Some("https://ui/base/"));
-        assert_eq!(
-            links.iter().map(|link| link.text).collect::<Vec<_>>(),
-            ["Open alerts", "Acknowledge", "Silence for 2 h"]
-        );
+        assert_eq!(links.iter().map(|link| link.text).collect::<Vec<_>>(), ["Open", "Acknowledge", "Silence for 2 h"]);
         let token = links[1].url.strip_prefix("https://ui/base/actions/").unwrap();
         let link = ActionLink::verify(token, &key, notification.created_at).unwrap();
         assert_eq!((&*link.receiver, link.notification), ("pager", NotificationId(7)));

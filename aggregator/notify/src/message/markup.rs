@@ -42,7 +42,7 @@ pub fn escape_html(text: &str) -> String {
 }
 
 /// Escapes only what CommonMark and its common extensions can take for markup, because previews show the backslashes.
-fn escape_markdown(text: &str) -> String {
+pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut line_start = 0;
     for (index, letter) in text.char_indices() {

@@ -5,18 +5,19 @@ mod filters;
 pub(crate) mod links;
 mod markup;
 mod template;
+mod wording;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
-use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
+use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 use uuid::Uuid;
 
 pub(crate) use filters::{shorten, word};
 use links::Link;
 pub(crate) use markup::Markup;
-pub use markup::escape_html;
+pub use markup::{escape_html, escape_markdown};
 pub use template::AlertTemplate;
 #[cfg(feature = "smtp")]
 pub(crate) use template::Warning;
@@ -25,11 +26,20 @@ pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, output_fi
 /// Values above this length get a row of their own.
 const SHORT_CHARS_MAX: usize = 40;
 
+/// Limit for the advice, which an agent reports.
+const ADVICE_CHARS_MAX: usize = 300;
+
 /// A notification for people. These are also the variables of templates, together with the keys of the JSON document.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Message {
-    /// One line: priority, rule, host and number of alerts.
+    /// One line: priority, rule, place and number of alerts.
     pub(crate) title: String,
+    /// The same without the number.
+    subject: String,
+    /// Who did what, where and when; for several findings, a line for each.
+    summary: String,
+    /// `What to do: ...` from the description of the rule; empty if it has none.
+    advice: String,
     /// The output of the rule.
     pub(crate) text: String,
     /// Rule, priority, source, host, tags, sender and the output fields.
@@ -75,8 +85,16 @@ impl Message {
     pub(crate) fn new(notification: &Notification, external_url: Option<&str>) -> Self {
         let alert = document::as_alert(notification);
         let document = parse(&document::render(notification));
+        let subject = wording::title(notification, &alert);
         Self {
-            title: title(notification, &alert, &document),
+            title: format!("{subject}{}", count(notification, &document)),
+            subject,
+            summary: wording::summary(notification),
+            advice: notification
+                .advice
+                .as_ref()
+                .map(|it| format!("What to do: {}", shorten(it, ADVICE_CHARS_MAX)))
+                .unwrap_or_default(),
             text: alert.output.to_string(),
             fields: fields(&alert, &document),
             key: document::key(notification),
@@ -98,9 +116,13 @@ impl Message {
     /// are.
     fn escape(&mut self, markup: Markup) {
         let fields = self.fields.iter_mut().flat_map(|field| [&mut field.name, &mut field.value]);
-        for text in fields.chain([&mut self.title, &mut self.text]).chain(&mut self.status) {
+        for text in fields
+            .chain([&mut self.title, &mut self.subject, &mut self.summary, &mut self.advice, &mut self.text])
+            .chain(&mut self.status)
+        {
             *text = markup.escape(text);
         }
+        self.document.pointer_mut("/tiercel/incident/name").into_iter().for_each(|name| markup.escape_all(name));
         for key in ["output", "output_fields", "hostname"] {
             self.document.get_mut(key).into_iter().for_each(|value| markup.escape_all(value));
         }
@@ -141,19 +163,11 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
     if alerts.is_empty() { vec![document.clone()] } else { alerts }
 }
 
-fn title(notification: &Notification, alert: &Alert, document: &serde_json::Value) -> String {
-    let resources = match &notification.content {
-        Content::Group(group) => group.resources().len(),
-        Content::Finding(_) | Content::RateLimitSummary(_) => 0,
-    };
-    let host = match &*alert.hostname {
-        "" if resources > 1 => format!(" on {resources} resources"),
-        "" => String::new(),
-        hostname => format!(" on {hostname}"),
-    };
-    let alerts = document["tiercel"]["alerts"].as_u64().filter(|alerts| *alerts > 1);
-    let alerts = alerts.map(|alerts| format!(" ({alerts} alerts)")).unwrap_or_default();
-    format!("{}: {}{host}{alerts}", alert.priority.name(), alert.rule)
+/// Returns the end of the title. That of a reply has the number of findings.
+fn count(notification: &Notification, document: &serde_json::Value) -> String {
+    let is_reply = notification.incident.as_ref().is_some_and(|thread| thread.is_reply);
+    let alerts = document["tiercel"]["alerts"].as_u64().filter(|alerts| *alerts > 1 && !is_reply);
+    alerts.map(|alerts| format!(" ({alerts} alerts)")).unwrap_or_default()
 }
 
 fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {

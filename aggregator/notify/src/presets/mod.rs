@@ -9,6 +9,7 @@
 //!   topic: {about: Topic., default: alerts}    # required without `default`
 //! path: /publish                               # if the configured URL has none; or `url` for a service with one address
 //! headers: {X-Token: "{{ options.token }}"}
+//! people: true                                 # if people read it: an incident is one thread
 //! markup: markdown                             # or `html`: texts and values are escaped for it
 //! body: |                                      # variables: see `Message`; with `mode: archive`: `alerts`
 //!   {"topic": {{ options.topic }}, "text": {{ text }}}
@@ -110,6 +111,8 @@ struct PresetFile {
     headers: BTreeMap<String, String>,
     #[serde(default = "json_type")]
     content_type: String,
+    #[serde(default)]
+    people: bool,
     #[serde(default)]
     markup: Markup,
     body: String,
@@ -339,6 +342,10 @@ impl PresetOption {
 impl Kind for Preset {
     fn name(&self) -> &str {
         self.name
+    }
+
+    fn is_for_people(&self) -> bool {
+        self.file.people
     }
 
     fn modes(&self) -> &[Mode] {

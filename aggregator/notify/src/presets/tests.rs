@@ -163,7 +163,10 @@ async fn values_of_an_alert_never_become_markup() {
             crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
             let texts = hostile_texts(&serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap(), "");
             let is_markdown = preset.file.markup == Markup::Markdown;
-            assert!(!is_markdown || texts.iter().any(|(_, text)| parse_markdown(text).0 == HOSTILE), "{texts:?}");
+            assert!(
+                !is_markdown || texts.iter().any(|(_, text)| parse_markdown(text).0.ends_with(HOSTILE)),
+                "{texts:?}"
+            );
             let has_markup = |text: &str| {
                 if is_markdown {
                     !parse_markdown(text).1.is_empty()
@@ -189,7 +192,7 @@ async fn values_of_an_alert_never_become_markup() {
         mattermost: title
         ntfy: message title
         opsgenie: proc.cmdline rule message
-        pagerduty: class output proc.cmdline rule summary
+        pagerduty: class output proc.cmdline rule summary summary
         rocketchat: title
         slack:
         splunk_oncall: entity_display_name state_message
@@ -211,10 +214,12 @@ fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, Str
     let check = |is_valid: bool| if is_valid { Ok(()) } else { Err(format!("{path}?{query} {authorization}: {body}")) };
     match path {
         "/api/chat.postMessage" | "/api/chat.update" => {
-            let keys = ["channel", "ts", "text", "attachments", "thread_ts", "reply_broadcast"];
-            check(authorization == "Bearer slack-token" && has_only(&keys))?;
+            let keys = ["channel", "text", "blocks", "attachments", "reply_broadcast"];
+            let own =
+                if path.ends_with("update") { &["ts"][..] } else { &["thread_ts", "unfurl_links", "unfurl_media"] };
+            check(authorization == "Bearer slack-token" && has_only(&[&keys, own].concat()))?;
             let thread = text("/thread_ts");
-            let attachment = format!("{} [{}]", text("/text"), text("/attachments/0/footer"));
+            let attachment = format!("{} [{}]", text("/text").lines().next().unwrap(), text("/blocks/2/text/text"));
             let id = if path.ends_with("update") { text("/ts") } else { format!("{}.5", stored.len()) };
             let is_known = path.ends_with("update") || !thread.is_empty();
             if text("/channel") != if is_known { "C1" } else { "#security" } {
@@ -231,8 +236,8 @@ fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, Str
             let is_edit = path.ends_with("Text");
             let id = if is_edit { body["message_id"].as_u64().unwrap_or(99) } else { stored.len() as u64 };
             check(text("/chat_id") == "-1001234567890" && known.contains_key(&id.to_string()) == is_edit)?;
-            let lines: Vec<_> = text("/text").split("\n\n").map(str::to_owned).collect();
-            stored.insert(id.to_string(), format!("{} [{}]", lines[0], lines.get(2).map_or("", |it| it)));
+            let status = text("/text").lines().find(|line| line.contains(" by ada")).unwrap_or_default().to_owned();
+            stored.insert(id.to_string(), format!("{} [{status}]", text("/text").lines().next().unwrap()));
             return Ok(json!({"ok": true, "result": {"message_id": id, "chat": {}}}));
         }
         "/v2/enqueue" => {
@@ -319,9 +324,9 @@ async fn finding_is_one_message_or_incident() {
           resolved: Warning: Read sensitive file on web-1 (5 alerts) [Resolved by ada], Acknowledged by ada: restore &lt;test&gt; [], Resolved by ada []
           again: 4 in total
         telegram
-          alert: Warning: Read sensitive file on web-1 (5 alerts) [<a href="https://tiercel.example.org/alerts/abababababababababababababababab/3/1/42">Open alerts</a>]
-          alert: Warning: Read sensitive file on web-1 (5 alerts) [<a href="https://tiercel.example.org/alerts/abababababababababababababababab/3/1/42">Open alerts</a>]
-          open: Warning: Read sensitive file on web-1 (5 alerts) [<a href="https://tiercel.example.org/alerts/abababababababababababababababab/3/1/42">Open alerts</a>]
+          alert: Warning: Read sensitive file on web-1 (5 alerts) []
+          alert: Warning: Read sensitive file on web-1 (5 alerts) []
+          open: Warning: Read sensitive file on web-1 (5 alerts) []
           acknowledged: Warning: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;]
           resolved: Warning: Read sensitive file on web-1 (5 alerts) [Resolved by ada]
           again: 2 in total
@@ -489,12 +494,13 @@ async fn influxdb_stores_each_alert_once_with_server() {
 }
 
 /// Values that falcosidekick sends and that its users rely on, for example in filters and automations. Where it differs on
-/// purpose, a value is not listed: names and icons of falcosidekick, and times, which are in RFC 3339 here.
+/// purpose, a value is not listed: names and icons of falcosidekick, times, which are in RFC 3339 here, and the layout of
+/// messages that begin with a summary.
 const COMPATIBLE: [(&str, &str); 13] = [
-    ("slack", "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields"),
+    ("slack", "/attachments/0/color"),
     ("mattermost", "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields"),
     ("rocketchat", "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields"),
-    ("discord", "/embeds/0/description"),
+    ("discord", ""),
     ("teams", ""),
     ("cliq", "/slides/0 /slides/1/type /slides/1/data/headers"),
     ("datadog", "/text /alert_type /source_type_name"),

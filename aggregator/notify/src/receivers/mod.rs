@@ -51,7 +51,8 @@ pub struct Receivers {
     notifiers: BTreeMap<String, InstrumentedNotifier>,
     archives: BTreeMap<String, Arc<dyn Archive>>,
     unavailable: BTreeSet<String>,
-    kinds: BTreeMap<String, &'static str>,
+    /// With whether people read its messages.
+    kinds: BTreeMap<String, (&'static str, bool)>,
 }
 
 impl Receivers {
@@ -77,13 +78,18 @@ impl Receivers {
     }
 
     /// Sets the kind of a receiver, for metrics and the receiver list.
-    pub(crate) fn set_kind(&mut self, name: &str, kind: &'static str) {
-        self.kinds.insert(name.to_owned(), kind);
+    pub(crate) fn set_kind(&mut self, name: &str, kind: &'static str, is_for_people: bool) {
+        self.kinds.insert(name.to_owned(), (kind, is_for_people));
+    }
+
+    /// Whether people read the messages of a receiver: it is a chat, mail or a pager.
+    pub fn is_for_people(&self, name: &str) -> bool {
+        self.kinds.get(name).is_some_and(|(_, is_for_people)| *is_for_people)
     }
 
     /// Returns the kind of a receiver, such as `webhook`.
     pub fn kind(&self, name: &str) -> &'static str {
-        self.kinds.get(name).copied().unwrap_or_default()
+        self.kinds.get(name).map_or("", |(kind, _)| kind)
     }
 
     /// Adds a receiver that this node cannot use, for example because a file is missing.

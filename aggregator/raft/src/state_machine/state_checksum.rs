@@ -145,6 +145,7 @@ mod tests {
                 resource: "web-1".into(),
                 fingerprint,
                 spread_key: fingerprint,
+                incident: None,
                 targets: [Target::alone("audit")].into(),
                 muted_by: None,
                 inhibitions: [].into(),

@@ -1,18 +1,27 @@
 //! Decides the outcome of each accepted alert: which receivers are notified, when, and in which notification.
 
-use tiercel_alert::Text;
+use std::sync::Arc;
+
+use tiercel_alert::{Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
 
 use crate::delivery::groups::{GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
-use crate::format::FURTHER_NODES_FORMAT;
+use crate::format::{FURTHER_NODES_FORMAT, INCIDENTS_FORMAT};
 use crate::notification::OTHER_RULES;
 use crate::suppress::deduplication::Occurrence;
 use crate::suppress::spreads;
+use crate::triage::incidents::Membership;
 use crate::{
-    AlertOutcome, Effect, PendingFinding, Policy, RateLimitSummary, Record, SenderKind, State, StoredAlert, Target,
-    UnixMillis, direct_id,
+    AlertOutcome, Effect, Grouping, IncidentLabels, PendingFinding, Policy, RateLimitSummary, Record, SenderKind,
+    State, StoredAlert, Target, UnixMillis, direct_id,
 };
+
+/// How long the samples of a rate-limit summary are kept: it is retried for a day.
+const SAMPLES_KEPT_MS: u64 = 48 * 3_600_000;
+/// Limits for those samples. Beyond them, a summary has only counts.
+const SAMPLES_MAX: usize = 1_000;
+const SAMPLE_BYTES_MAX: usize = 16 << 10;
 
 impl State {
     /// Decides about an alert that the cluster has not stored before.
@@ -26,27 +35,50 @@ impl State {
         let processes = std::mem::take(&mut alert.processes);
         self.counters.accepted += 1;
         self.counters.inhibition_sources_evicted += self.inhibition_sources.record(id, &alert, self.now);
-        let (outcome, seen) = match self.suppressed_by(&alert) {
+        let suppressed = self.suppressed_by(&alert);
+        let record =
+            alert.incident.take().and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
+        let (outcome, seen) = match suppressed {
             // A suppressed alert opens no deduplication window, so it does not suppress later alerts.
             Some(outcome) => (outcome, 1),
-            None => self.see(id, &alert, policy, effects),
+            None => self.see(id, &alert, record.as_ref(), policy, effects),
         };
         let format = self.format();
         self.counters.tracked_findings_evicted += self.tracked_findings.count(id, &alert, &outcome, self.now, format);
         let number = self.counters.accepted;
         alert.processes = processes;
-        effects.push(Effect::Record(Record { id, number, received_at: self.now, alert, outcome, seen }));
+        let incident = record.map(|record| record.id);
+        effects.push(Effect::Record(Record { id, number, received_at: self.now, alert, outcome, seen, incident }));
     }
 
-    /// Returns the silence, acknowledgement, inhibition or time interval that suppresses the alert.
+    fn add_to_record(
+        &mut self,
+        id: AlertId,
+        alert: &StoredAlert,
+        labels: Arc<IncidentLabels>,
+        suppressed: Option<&AlertOutcome>,
+    ) -> Option<Membership> {
+        if self.format() < INCIDENTS_FORMAT {
+            return None;
+        }
+        if self.incidents.is_full() {
+            self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
+        }
+        let is_harmless = matches!(suppressed, Some(AlertOutcome::Silenced { .. } | AlertOutcome::Expected { .. }));
+        let counts = alert.priority <= Priority::Notice && !is_harmless;
+        self.incidents.add((id, alert), labels, counts, self.now, &mut self.counters)
+    }
+
+    /// Returns the silence, decision, inhibition or time interval that suppresses the alert.
     fn suppressed_by(&mut self, alert: &StoredAlert) -> Option<AlertOutcome> {
         if let Some(silence) = self.silences.suppress(alert, self.now) {
             self.counters.silenced += 1;
             return Some(AlertOutcome::Silenced { by: silence.id, author: silence.author.clone() });
         }
-        if let Some(by) = self.tracked_findings.suppress(alert, self.now) {
-            self.counters.acknowledged += 1;
-            return Some(AlertOutcome::Acknowledged { by });
+        if let Some(outcome) = self.tracked_findings.suppress(alert, self.now, self.membership.format()) {
+            let is_expected = matches!(outcome, AlertOutcome::Expected { .. });
+            *if is_expected { &mut self.counters.expected } else { &mut self.counters.acknowledged } += 1;
+            return Some(outcome);
         }
         if let Some(by) = self.inhibition_sources.source_of(alert, self.now) {
             self.counters.inhibited += 1;
@@ -61,6 +93,7 @@ impl State {
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
+        record: Option<&Membership>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> (AlertOutcome, u64) {
@@ -70,8 +103,9 @@ impl State {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
             Occurrence::Duplicate { of, seen, new_receivers } if new_receivers.is_empty() => {
                 self.counters.duplicates += 1;
-                if self.is_from_further_node(id, of, alert) {
-                    self.gather_further_node(id, alert);
+                let is_further_node = self.is_from_further_node(id, of, alert);
+                if is_further_node || record.is_some_and(|record| record.is_new_place) {
+                    self.gather_further_place(id, alert, record, is_further_node);
                 }
                 return (AlertOutcome::Duplicate { of }, seen);
             }
@@ -79,7 +113,7 @@ impl State {
         };
         let alert = StoredAlert { targets, ..alert.clone() };
         let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed, alert };
-        (self.notify(&finding, policy, effects), seen)
+        (self.notify(&finding, record, policy, effects), seen)
     }
 
     /// Replicas on several nodes are one finding. But any agent can report any pod, so the first alert may be an invention that
@@ -91,12 +125,17 @@ impl State {
             && self.producers.owner(first.spool).is_some_and(|owner| *owner != alert.sender.name)
     }
 
-    fn gather_further_node(&mut self, id: AlertId, alert: &StoredAlert) {
-        let resource = format!("{} on {}", alert.resource, alert.sender.name).into();
-        let alert = StoredAlert { resource, ..alert.clone() };
+    /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if the node is another one.
+    fn gather_further_place(&mut self, id: AlertId, alert: &StoredAlert, record: Option<&Membership>, is_node: bool) {
+        let node = if alert.sender.kind == SenderKind::Agent { &alert.sender.name } else { &alert.hostname };
+        let alert = StoredAlert { resource: format!("{} on {node}", alert.resource).into(), ..alert.clone() };
         let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed: 0, alert };
         for Target { receiver, .. } in finding.alert.targets.iter() {
-            let grouping = spreads::further_node(receiver, &finding.alert);
+            let reply = self.reply_group(receiver, &finding.alert, record);
+            let Some(grouping) = reply.or_else(|| is_node.then(|| spreads::further_node(receiver, &finding.alert)))
+            else {
+                continue;
+            };
             if self.groups.gather(receiver, &grouping, finding.clone(), self.now) == GroupResult::Taken {
                 self.counters.routed += 1;
                 self.counters.routed_grouped += 1;
@@ -111,8 +150,14 @@ impl State {
     }
 
     /// Adds a finding to the groups of its receivers, and enqueues notifications for receivers without a group. Findings
-    /// that spread to further resources always have a group.
-    fn notify(&mut self, finding: &PendingFinding, policy: &Policy, effects: &mut Vec<Effect>) -> AlertOutcome {
+    /// that spread to further resources or continue a thread always have a group.
+    fn notify(
+        &mut self,
+        finding: &PendingFinding,
+        record: Option<&Membership>,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) -> AlertOutcome {
         let alert = &finding.alert;
         if alert.targets.is_empty() {
             self.counters.no_route += 1;
@@ -129,8 +174,7 @@ impl State {
                 notified.push(target.receiver.clone());
                 continue;
             }
-            let spread = || self.spreads.group(&target.receiver, alert, self.now, window_end);
-            let Some(grouping) = target.group.clone().or_else(spread) else {
+            let Some(grouping) = self.group_of(target, alert, record, window_end) else {
                 alone.push(target.receiver.clone());
                 continue;
             };
@@ -154,7 +198,7 @@ impl State {
             }
         }
         self.send_groups(effects);
-        let is_rate_limited = !alone.is_empty() && !self.notify_alone(&alone, finding, policy, effects);
+        let is_rate_limited = !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
         if !is_rate_limited {
             notified.extend(alone);
         }
@@ -174,12 +218,29 @@ impl State {
         }
     }
 
+    /// Returns the first group that applies: that of the route, of further resources, or of the replies in a thread.
+    fn group_of(
+        &mut self,
+        Target { receiver, group, .. }: &Target,
+        alert: &StoredAlert,
+        record: Option<&Membership>,
+        window_end: UnixMillis,
+    ) -> Option<Arc<Grouping>> {
+        group.clone().or_else(|| self.spreads.group(receiver, alert, self.now, window_end)).or_else(|| {
+            let replies = self.reply_group(receiver, alert, record)?;
+            // A rollout with several findings must not begin a thread on the next host either.
+            self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
+            Some(replies)
+        })
+    }
+
     /// Enqueues a notification about one finding for each receiver. Returns false when the alert is above a rate
     /// limit: a summary counts it instead.
     fn notify_alone(
         &mut self,
         receivers: &[Text],
         finding: &PendingFinding,
+        record: Option<&Membership>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -192,11 +253,21 @@ impl State {
                 self.counters.routed_notified += 1;
                 let window_end = self.now.plus_ms(policy.dedup_window_ms);
                 self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
+                self.begin_thread(receiver, alert, record);
                 continue;
             } else {
                 self.counters.routed_overflowed += 1;
             }
-            self.rate_limit_summaries.count(receiver, finding, limited.as_ref(), policy.summary_interval_ms);
+            let is_sample =
+                self.rate_limit_summaries.count(receiver, finding, limited.as_ref(), policy.summary_interval_ms);
+            if is_sample && alert.body.len() <= SAMPLE_BYTES_MAX && self.format() >= INCIDENTS_FORMAT {
+                self.samples.insert(
+                    finding.alert_id,
+                    self.now.plus_ms(SAMPLES_KEPT_MS),
+                    alert.body.clone(),
+                    SAMPLES_MAX,
+                );
+            }
         }
         limited.is_none()
     }

@@ -12,7 +12,8 @@ use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::{DeliveryState, HELD, PendingContent, Row, RowUpdate};
 use crate::{
     AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding, FindingGroup, FindingSpread,
-    Notification, NotificationId, Owner, PendingFinding, State, StoredAlert, UnixMillis, UserActionError,
+    Notification, NotificationId, Owner, PendingFinding, RateLimitSummary, State, StoredAlert, UnixMillis,
+    UserActionError, decode_alert,
 };
 
 /// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached, the oldest error is
@@ -134,9 +135,12 @@ impl State {
     /// Builds the message for the claimed attempt.
     pub fn notification(&self, id: NotificationId) -> Option<Result<Notification, DecodeAlertError>> {
         let row = self.outbox.get(id)?;
-        let earlier = self.last_message(row);
-        let message = earlier.filter(|message| self.is_update(&row.content, message));
-        let thread = earlier.filter(|earlier| message.is_none() || self.has_new_status(&row.content, earlier));
+        let incident = self.thread_of(row);
+        let root = incident.as_ref().filter(|thread| thread.is_reply).map(|thread| thread.root);
+        let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
+        let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
+        let message = earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
+        let thread = earlier.filter(|earlier| message.is_none() || self.has_new_status(row, earlier));
         let content = self.content(row).map(|mut content| {
             if let (Some(message), Content::Finding(finding)) = (message, &mut content) {
                 finding.duplicates = self.alerts_in(message).saturating_sub(1);
@@ -151,7 +155,7 @@ impl State {
             attempt: row.attempts,
             possible_duplicate: row.result_unknown,
             without_quorum: false,
-            event: self.event(&row.content),
+            event: self.event(row),
             reference: if let PendingContent::GroupUpdate(update) = &row.content {
                 self.group_reference(&row.receiver, update)
             } else {
@@ -159,6 +163,8 @@ impl State {
             },
             thread: thread.map(|message| message.reference.clone()),
             link_key: self.link_key.clone(),
+            incident,
+            advice: None,
             content,
         }))
     }
@@ -305,6 +311,9 @@ impl State {
     /// about them, so their next alert after the silence triggers a notification. Returns whether this includes findings that
     /// were only counted.
     fn apply_silences(&mut self, id: NotificationId) -> bool {
+        if let Some(row) = self.outbox.get(id).cloned() {
+            self.end_thread(&row);
+        }
         let Self { silences, findings, tracked_findings, groups, counters, outbox, now, .. } = self;
         let mut were_counted = false;
         outbox.update(id, |row| {
@@ -419,6 +428,7 @@ impl State {
     /// Moves a notification to the dead letters.
     fn fail(&mut self, id: NotificationId, reason: FailureReason, error: Text) {
         let Some(mut row) = self.outbox.take(id) else { return };
+        self.end_thread(&row);
         // Only a rejection proves that the receiver did not accept the notification.
         row.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;
@@ -499,7 +509,12 @@ impl State {
             PendingContent::Finding(finding) | PendingContent::Update(finding) => {
                 Content::Finding(self.finding(finding)?)
             }
-            PendingContent::RateLimitSummary(summary) => Content::RateLimitSummary(summary.clone()),
+            PendingContent::RateLimitSummary(summary) => {
+                let samples = summary.samples.iter().filter_map(|id| self.samples.get(*id, self.now));
+                let examples =
+                    samples.map(|body| Ok(decode_alert(body)?.activity())).collect::<Result<_, DecodeAlertError>>()?;
+                Content::RateLimitSummary(RateLimitSummary { examples, ..summary.clone() })
+            }
             // A group with a single finding is sent like a finding without a group.
             PendingContent::Group(group) => match row.content.finding() {
                 Some(finding) => Content::Finding(self.finding(finding)?),

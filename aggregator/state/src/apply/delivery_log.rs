@@ -8,7 +8,7 @@ use tiercel_alert::Text;
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::notification::summarises;
-use crate::{NotificationId, State, UnixMillis};
+use crate::{Incident, IncidentFinding, NotificationId, State, UnixMillis};
 
 /// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough for weeks of a normal
 /// cluster, in which people read each notification.
@@ -136,6 +136,16 @@ impl State {
             (receiver, Deliveries { latency_p99_ms, ..deliveries })
         };
         delivered.into_iter().map(with_latency).collect()
+    }
+
+    /// Returns receiver and time of the delivered notifications about the findings of an incident, the oldest first.
+    pub fn deliveries_about(&self, incident: &Incident) -> impl Iterator<Item = (&Text, UnixMillis)> {
+        self.delivery_log.by_id.iter().filter_map(|(_, it)| {
+            let Some(Attempt { result: Some((at, None)), .. }) = it.attempts.back() else { return None };
+            let is_about = |finding: &IncidentFinding| it.covers("", finding.fingerprint, finding.first_at);
+            let is_named = matches!(it.subject, Subject::Findings(_)) && it.until < incident.ends_at();
+            (is_named && incident.findings.iter().any(is_about)).then_some((&it.receiver, *at))
+        })
     }
 
     /// Returns the first notification to each receiver that reports the finding with an alert received at this time or

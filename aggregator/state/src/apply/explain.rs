@@ -67,6 +67,7 @@ impl State {
             | AlertOutcome::Acknowledged { .. }
             | AlertOutcome::Inhibited { .. }
             | AlertOutcome::Muted { .. }
+            | AlertOutcome::Expected { .. }
             | AlertOutcome::Silenced { .. } => BTreeMap::new(),
         };
         let known_until =

@@ -105,7 +105,7 @@ impl State {
     /// Sends the status of the messages with this finding, if it has changed.
     pub(super) fn update_group_messages(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
         let messages = self.group_messages.0.iter().filter(|(_, message)| message.content.contains(fingerprint));
-        let current = messages.map(|(key, message)| (key.clone(), self.progress_of(&message.content).0));
+        let current = messages.map(|(key, message)| (key.clone(), self.progress_of(message.content.fingerprints()).0));
         for (key, progress) in current.collect::<Vec<_>>() {
             let Some(message) = self.group_messages.0.get_mut(&key).filter(|it| it.progress != progress) else {
                 continue;
@@ -117,13 +117,13 @@ impl State {
     }
 
     pub(super) fn group_status(&self, group: &GroupContent) -> NotificationEvent {
-        self.progress_of(group).1.map_or(NotificationEvent::Open, |fingerprint| self.status(fingerprint))
+        self.progress_of(group.fingerprints()).1.map_or(NotificationEvent::Open, |fingerprint| self.status(fingerprint))
     }
 
     /// Also returns the finding with this progress. Findings that have expired do not count.
-    fn progress_of(&self, group: &GroupContent) -> (GroupProgress, Option<u128>) {
+    pub(super) fn progress_of(&self, findings: impl Iterator<Item = u128>) -> (GroupProgress, Option<u128>) {
         let mut least = None;
-        for fingerprint in group.fingerprints().filter(|it| self.tracked_findings.get(*it).is_some()) {
+        for fingerprint in findings.filter(|it| self.tracked_findings.get(*it).is_some()) {
             let progress = match self.decision(fingerprint) {
                 None => return (GroupProgress::Open, None),
                 Some(Decision::Acknowledged(_)) => GroupProgress::Acknowledged,

@@ -9,6 +9,7 @@ pub(crate) mod group_messages;
 mod render;
 mod restore;
 mod sent_messages;
+pub(crate) mod threads;
 mod user_actions;
 
 pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
@@ -19,6 +20,7 @@ pub use restore::NewCluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
@@ -29,6 +31,7 @@ use self::sent_messages::SentMessages;
 use crate::accounts::Accounts;
 use crate::audit::{AuditEntry, AuditLog, Author, Change};
 use crate::cluster::membership::Membership;
+use crate::collections::expiring::Expiring;
 use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::groups::Groups;
 use crate::delivery::outbox::Outbox;
@@ -42,13 +45,15 @@ use crate::suppress::rate_limit_summaries::{OpenSummary, RateLimitSummaries};
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
 use crate::suppress::spreads::Spreads;
+use crate::triage::exceptions::Exceptions;
 use crate::triage::findings::TrackedFindings;
+use crate::triage::incidents::Incidents;
 use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters,
-    Effect, FindingStatus, Item, LinkKey, Note, Origin, Policy, Reply, Revocations, RuleSets, Silence, SilenceState,
-    StoredAlert, TrackedFinding, UnixMillis, User, View,
+    Effect, Exception, FindingStatus, Incident, IncidentFinding, Item, LinkKey, Note, Origin, Policy, Reply,
+    Revocations, RuleSets, Silence, SilenceState, StoredAlert, TrackedFinding, UnixMillis, User, View,
 };
 
 /// Spool ID of alerts without sequence numbers.
@@ -85,8 +90,8 @@ pub struct State {
     pub(super) counters: Counters,
     expired_at: UnixMillis,
     pub(super) membership: Membership,
-    pub(super) silences: Silences,
-    pub(super) tracked_findings: TrackedFindings,
+    pub(crate) silences: Silences,
+    pub(crate) tracked_findings: TrackedFindings,
     pub(super) inhibition_sources: InhibitionSources,
     pub(super) groups: Groups,
     pub(super) spreads: Spreads,
@@ -110,6 +115,16 @@ pub struct State {
     /// The same.
     #[serde(skip)]
     pub(crate) revocations: Revocations,
+    /// This and the following ones are new in format 4.
+    #[serde(skip)]
+    pub(crate) incidents: Incidents,
+    #[serde(skip)]
+    pub(crate) threads: threads::Threads,
+    #[serde(skip)]
+    pub(crate) exceptions: Exceptions,
+    /// The encoded alerts that rate-limit summaries name.
+    #[serde(skip)]
+    pub(crate) samples: Expiring<AlertId, Bytes>,
 }
 
 impl State {
@@ -252,11 +267,39 @@ impl State {
 
     /// Returns the number of findings with each status.
     pub fn findings_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
-        let mut counts = FindingStatus::ALL.map(|status| (status, 0));
-        for status in self.tracked_findings().filter_map(|(_, finding)| self.status_of(finding, now)) {
-            counts.iter_mut().filter(|(known, _)| *known == status).for_each(|(_, count)| *count += 1);
-        }
-        counts
+        count_statuses(self.tracked_findings().filter_map(|(_, finding)| self.status_of(finding, now)))
+    }
+
+    /// The incidents, in no useful order. Clones are cheap.
+    pub fn incidents(&self) -> impl Iterator<Item = &Arc<Incident>> {
+        self.incidents.iter().filter(|record| record.is_incident())
+    }
+
+    /// Also returns a running record that is no incident yet.
+    pub fn incident(&self, id: AlertId) -> Option<&Arc<Incident>> {
+        self.incidents.get(id)
+    }
+
+    /// Returns the status of an incident with these findings: the least advanced one among them. A notice has none of its own,
+    /// and opens the incident only if it has arrived after the last decision.
+    pub fn status_of_incident(&self, findings: &[IncidentFinding], now: UnixMillis) -> FindingStatus {
+        let tracked = || findings.iter().filter_map(|it| Some((it, self.tracked_findings.get(it.fingerprint)?)));
+        let decided_at = tracked().filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since())).max();
+        let statuses = tracked().filter_map(|(it, finding)| {
+            let is_new = decided_at.is_some_and(|decided_at| it.first_at > decided_at);
+            self.status_of(finding, now).or(is_new.then_some(FindingStatus::Open))
+        });
+        statuses.min().unwrap_or(FindingStatus::Resolved)
+    }
+
+    /// Returns the number of incidents with each status.
+    pub fn incidents_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
+        count_statuses(self.incidents().map(|incident| self.status_of_incident(&incident.findings, now)))
+    }
+
+    /// Proposed and accepted exceptions by ID.
+    pub fn exceptions(&self) -> &BTreeMap<Text, Exception> {
+        &self.exceptions.0
     }
 
     /// Number of the last change of a finding's status.
@@ -334,7 +377,7 @@ impl State {
         let sums = self.counters();
         let open: u64 = self.open_summaries().map(|summary| summary.summary.alerts).sum();
         let pending = self.outbox_len() as u64;
-        let suppressed = sums.silenced + sums.acknowledged + sums.inhibited + sums.muted;
+        let suppressed = sums.silenced + sums.acknowledged + sums.expected + sums.inhibited + sums.muted;
         let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
         [
             (sums.accepted, sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed),
@@ -374,6 +417,9 @@ impl State {
             for fingerprint in self.tracked_findings.expire(self.now) {
                 self.status_changed(fingerprint, effects);
             }
+            self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
+            self.expire_threads();
+            self.samples.expire(self.now);
             self.agents.expire(self.now);
             self.rule_bundles.expire(&self.agents);
             self.counters.producers_expired += self.producers.expire(self.now);
@@ -488,6 +534,14 @@ impl State {
             }
         }
     }
+}
+
+fn count_statuses(statuses: impl Iterator<Item = FindingStatus>) -> [(FindingStatus, usize); 4] {
+    let mut counts = FindingStatus::ALL.map(|status| (status, 0));
+    for status in statuses {
+        counts.iter_mut().filter(|(known, _)| *known == status).for_each(|(_, count)| *count += 1);
+    }
+    counts
 }
 
 /// A lane of one generation of a spool.

@@ -188,6 +188,7 @@ impl State {
             ("acknowledged", counters.acknowledged),
             ("inhibited", counters.inhibited),
             ("muted", counters.muted),
+            ("expected", counters.expected),
             ("findings evicted", counters.findings_evicted),
             ("tracked findings evicted", counters.tracked_findings_evicted),
             ("inhibition sources evicted", counters.inhibition_sources_evicted),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Priority, Text};
 
 use crate::delivery::outbox::{DeliveryState, PendingContent, Row};
 use crate::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
@@ -68,8 +68,8 @@ impl SentMessages {
         Some(message)
     }
 
-    fn about(&mut self, fingerprint: u128) -> impl Iterator<Item = (&Text, &mut SentMessage)> {
-        let messages = self.by_finding.range_mut((fingerprint, Text::default())..);
+    fn about(&self, fingerprint: u128) -> impl Iterator<Item = (&Text, &SentMessage)> {
+        let messages = self.by_finding.range((fingerprint, Text::default())..);
         messages.take_while(move |((found, _), _)| *found == fingerprint).map(|((_, receiver), it)| (receiver, it))
     }
 
@@ -83,6 +83,9 @@ impl State {
     pub(super) fn status_changed(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
         self.update_messages(fingerprint, |_| true, effects);
         self.update_group_messages(fingerprint, effects);
+        for (root, receiver) in self.threads_with(fingerprint) {
+            self.update_message(root, receiver, effects);
+        }
     }
 
     /// Sends the number of alerts of a finding that has repeated since its last notification.
@@ -91,20 +94,32 @@ impl State {
     }
 
     fn update_messages(&mut self, fingerprint: u128, is_selected: fn(&SentMessage) -> bool, effects: &mut Vec<Effect>) {
-        let is_closed = matches!(self.status(fingerprint), NotificationEvent::Resolved { .. });
-        let mut updates = Vec::new();
-        for (receiver, message) in self.sent_messages.about(fingerprint).filter(|(_, message)| is_selected(message)) {
-            message.is_closed = is_closed;
-            updates.push((receiver.clone(), PendingContent::Update(message.finding.clone())));
+        let selected = self.sent_messages.about(fingerprint).filter(|(_, message)| is_selected(message));
+        for receiver in selected.map(|(receiver, _)| receiver.clone()).collect::<Vec<_>>() {
+            self.update_message(fingerprint, receiver, effects);
         }
-        for (receiver, content) in updates {
-            self.enqueue_or_merge(&receiver, content, effects);
-        }
+    }
+
+    fn update_message(&mut self, fingerprint: u128, receiver: Text, effects: &mut Vec<Effect>) {
+        let is_closed = matches!(self.message_decision(fingerprint, &receiver), Some(Decision::Resolved(_)));
+        let key = (fingerprint, receiver);
+        let Some(message) = self.sent_messages.by_finding.get_mut(&key) else { return };
+        message.is_closed = is_closed;
+        let update = PendingContent::Update(message.finding.clone());
+        self.enqueue_or_merge(&key.1, update, effects);
     }
 
     /// Keeps the reference to a delivered message. If the status changed while the notification was pending, the receiver
     /// gets the new one.
     pub(super) fn message_sent(&mut self, id: NotificationId, row: Row, reference: Text, effects: &mut Vec<Effect>) {
+        if let Some(thread) = self.thread_of(&row).filter(|thread| thread.is_reply) {
+            self.add_replies(thread.root, &row);
+            // The reply has triggered the incident of a pager again, or has outdated the status of the first message.
+            if self.decision(thread.root).is_some() {
+                self.update_message(thread.root, row.receiver, effects);
+            }
+            return;
+        }
         let Some(finding) = row.content.finding().cloned() else {
             if let PendingContent::Group(group) = row.content {
                 self.group_sent(row.receiver, group, reference, effects);
@@ -145,10 +160,9 @@ impl State {
         }
     }
 
-    /// Returns the last message to the receiver about the finding of a notification.
-    pub(super) fn last_message(&self, row: &Row) -> Option<&SentMessage> {
-        let fingerprint = row.content.finding()?.alert.fingerprint;
-        self.sent_messages.by_finding.get(&(fingerprint, row.receiver.clone()))
+    /// Returns the last message to the receiver about the finding.
+    pub(super) fn last_message(&self, fingerprint: u128, receiver: &Text) -> Option<&SentMessage> {
+        self.sent_messages.by_finding.get(&(fingerprint, receiver.clone()))
     }
 
     /// Whether a notification updates the last message. Otherwise it is a new one, which people notice.
@@ -164,9 +178,9 @@ impl State {
     }
 
     /// Whether an update contains a decision that people have to notice.
-    pub(super) fn has_new_status(&self, content: &PendingContent, message: &SentMessage) -> bool {
-        let decision = self.decision(message.finding.alert.fingerprint);
-        matches!(content, PendingContent::Update(_)) && decision.is_some_and(|it| it.since() > message.status_at)
+    pub(super) fn has_new_status(&self, row: &Row, message: &SentMessage) -> bool {
+        let decision = self.message_decision(message.finding.alert.fingerprint, &row.receiver);
+        matches!(row.content, PendingContent::Update(_)) && decision.is_some_and(|it| it.since() > message.status_at)
     }
 
     /// Number of alerts that an updated message reports.
@@ -179,9 +193,11 @@ impl State {
     }
 
     /// Returns the reason for a notification. An update contains the status at the time of the attempt.
-    pub(super) fn event(&self, content: &PendingContent) -> NotificationEvent {
-        match content {
-            PendingContent::Update(finding) => self.status(finding.alert.fingerprint),
+    pub(super) fn event(&self, row: &Row) -> NotificationEvent {
+        match &row.content {
+            PendingContent::Update(finding) => {
+                event_of(self.message_decision(finding.alert.fingerprint, &row.receiver))
+            }
             PendingContent::GroupUpdate(group) => self.group_status(group),
             PendingContent::Finding(_) | PendingContent::Group(_) | PendingContent::RateLimitSummary(_) => {
                 NotificationEvent::Alert
@@ -190,16 +206,28 @@ impl State {
     }
 
     pub(super) fn status(&self, fingerprint: u128) -> NotificationEvent {
-        match self.decision(fingerprint) {
-            Some(Decision::Acknowledged(it)) => {
-                NotificationEvent::Acknowledged { by: it.owner.clone(), note: it.note.clone() }
-            }
-            Some(Decision::Resolved(it)) => NotificationEvent::Resolved { by: it.owner.clone(), note: it.note.clone() },
-            None => NotificationEvent::Open,
-        }
+        event_of(self.decision(fingerprint))
+    }
+
+    /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none.
+    fn message_decision(&self, fingerprint: u128, receiver: &str) -> Option<&Decision> {
+        let needs_decision =
+            |reply: &u128| self.tracked_findings.get(*reply).is_some_and(|it| it.priority <= Priority::Warning);
+        let findings = self.replies_to(fingerprint, receiver).filter(needs_decision).chain([fingerprint]);
+        self.decision(self.progress_of(findings).1?)
     }
 
     pub(super) fn decision(&self, fingerprint: u128) -> Option<&Decision> {
         self.tracked_findings.get(fingerprint)?.decision_at(self.now)
+    }
+}
+
+fn event_of(decision: Option<&Decision>) -> NotificationEvent {
+    match decision {
+        Some(Decision::Acknowledged(it)) => {
+            NotificationEvent::Acknowledged { by: it.owner.clone(), note: it.note.clone() }
+        }
+        Some(Decision::Resolved(it)) => NotificationEvent::Resolved { by: it.owner.clone(), note: it.note.clone() },
+        None => NotificationEvent::Open,
     }
 }

@@ -97,6 +97,7 @@ impl State {
                     Revocation { at: now, author: author.clone(), reason, tokens, shared_token },
                 )?
             }
+            UserAction::ChangeException { id, change } => self.exceptions.apply(id, change, &author, now)?,
             UserAction::Record(change) => change,
             UserAction::ChangeBundles(change) => match self.rule_bundles.apply(change, &author, &self.agents, now)? {
                 Some(change) => change,

@@ -6,31 +6,39 @@
 //! downgraded until then.
 //!
 //! Format 3 changes accounts and when findings reopen, and adds the messages about groups, the health of agents, and revocations.
+//! Format 4 adds incidents with their threads, exceptions, and recurring silences.
 //!
-//! To change a stored type or the effect of a command, for example from format 3 to 4
+//! To change a stored type or the effect of a command, for example from format 4 to 5
 //! (`tests/upgrade/next-format.patch` is a complete example):
 //!
 //! 1. Raise [`FORMAT`].
-//! 2. Implement both functions of [`Stored`] for each type that contains the changed one: keep the old type in `codec/v3.rs`,
-//!    and convert with `From`. A command that format 3 does not have is [`CodecError::NotFinalized`] there.
-//! 3. Until [`State::format`](crate::State::format) is 4, apply commands exactly as the previous release does.
+//! 2. Implement both functions of [`Stored`] for each type that contains the changed one: keep the old type in `codec/v4.rs`,
+//!    and convert with `From`. A command that format 4 does not have is [`CodecError::NotFinalized`] there.
+//! 3. Until [`State::format`](crate::State::format) is 5, apply commands exactly as the previous release does.
 //! 4. Write the files of the new format: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p tiercel-state codec`.
 
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tiercel_health::Component;
+use tiercel_proto::AlertId;
 
 use super::apply::group_messages::GroupMessages;
-use super::format::{ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT};
+use super::apply::threads::Threads;
+use super::collections::expiring::Expiring;
+use super::format::{ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT, INCIDENTS_FORMAT};
 pub use super::format::{FORMAT, REVOCATIONS_FORMAT};
+use super::triage::exceptions::Exceptions;
+use super::triage::incidents::Incidents;
 use super::{
-    AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, Revocations, State, UserAction,
+    AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, IncidentLabels, Item, Recurrence,
+    Revocations, State, UserAction,
 };
 
 /// The oldest format that is read.
@@ -75,24 +83,92 @@ impl From<StateV3> for State {
     }
 }
 
+/// Format 4 is the state of format 3, followed by the other fields.
+#[derive(Deserialize)]
+struct StateV4 {
+    state: StateV3,
+    incidents: Incidents,
+    threads: Threads,
+    exceptions: Exceptions,
+    samples: Expiring<AlertId, Bytes>,
+    counters: [u64; 3],
+    /// Of each finding.
+    spread_keys: Vec<u128>,
+    /// Of each silence.
+    recurrences: Vec<Option<Recurrence>>,
+}
+
+impl From<StateV4> for State {
+    fn from(stored: StateV4) -> Self {
+        let StateV4 { state, incidents, threads, exceptions, samples, counters, spread_keys, recurrences } = stored;
+        let mut state = Self::from(state);
+        (state.incidents, state.threads, state.exceptions, state.samples) = (incidents, threads, exceptions, samples);
+        [state.counters.expected, state.counters.incidents, state.counters.incidents_evicted] = counters;
+        state.tracked_findings.set_spread_keys(spread_keys);
+        state.silences.iter_mut().zip(recurrences).for_each(|(silence, recurrence)| silence.recurrence = recurrence);
+        state
+    }
+}
+
 impl Stored for State {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
         let health = Vec::from_iter(self.agents.iter().map(|(_, agent)| &agent.report.components));
-        Ok(match format {
+        let bytes = match format {
             ..GROUP_MESSAGES_FORMAT => postcard::to_stdvec(self)?,
             _ => postcard::to_stdvec(&(self, &self.group_messages, health, &self.revocations))?,
-        })
+        };
+        let counters = [self.counters.expected, self.counters.incidents, self.counters.incidents_evicted];
+        let spread_keys = Vec::from_iter(self.tracked_findings().map(|(_, finding)| finding.spread_key));
+        let recurrences = Vec::from_iter(self.silences().map(|silence| silence.recurrence));
+        let rest =
+            (&self.incidents, &self.threads, &self.exceptions, &self.samples, counters, spread_keys, recurrences);
+        append_v4(bytes, &rest, format)
     }
 
     fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
         Ok(match format {
             ..GROUP_MESSAGES_FORMAT => postcard::from_bytes(bytes)?,
-            _ => postcard::from_bytes::<StateV3>(bytes)?.into(),
+            GROUP_MESSAGES_FORMAT => postcard::from_bytes::<StateV3>(bytes)?.into(),
+            _ => postcard::from_bytes::<StateV4>(bytes)?.into(),
         })
     }
 }
 
-impl Stored for Vec<Batch> {}
+/// Adds what follows a value since format 4.
+fn append_v4(bytes: Vec<u8>, rest: &impl Serialize, format: u32) -> Result<Vec<u8>, CodecError> {
+    Ok(if format < INCIDENTS_FORMAT { bytes } else { postcard::to_extend(rest, bytes)? })
+}
+
+/// Reads it.
+fn read_v4<T: DeserializeOwned + Default>(rest: &[u8], format: u32) -> Result<T, CodecError> {
+    Ok(if format < INCIDENTS_FORMAT { T::default() } else { postcard::from_bytes(rest)? })
+}
+
+/// Since format 4, the labels of each item follow the batches.
+fn labels_of(batches: &[Batch]) -> Vec<Option<&Arc<IncidentLabels>>> {
+    let items = batches.iter().flat_map(|batch| &batch.items);
+    items.map(|item| if let Item::Alert(alert) = item { alert.incident.as_ref() } else { None }).collect()
+}
+
+fn set_labels(batches: &mut [Batch], labels: Vec<Option<Arc<IncidentLabels>>>) {
+    for (item, labels) in batches.iter_mut().flat_map(|batch| &mut batch.items).zip(labels) {
+        if let Item::Alert(alert) = item {
+            alert.incident = labels;
+        }
+    }
+}
+
+impl Stored for Vec<Batch> {
+    fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
+        append_v4(postcard::to_stdvec(self)?, &labels_of(self), format)
+    }
+
+    fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
+        let (mut batches, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        set_labels(&mut batches, read_v4(rest, format)?);
+        Ok(batches)
+    }
+}
 
 impl Stored for Vec<HeartbeatReport> {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
@@ -114,7 +190,10 @@ impl Stored for Vec<HeartbeatReport> {
 impl Stored for Command {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
         if let Self::UserAction { action, .. } = self {
-            check_action(action, format)?;
+            return with_action(self, action, format);
+        }
+        if let Self::Admit(admission) = self {
+            return append_v4(postcard::to_stdvec(self)?, &labels_of(&admission.batches), format);
         }
         let Self::UpdateAgents(agents) = self else { return Ok(postcard::to_stdvec(self)?) };
         let reports = agents.updates.iter().filter_map(|update| match &update.change {
@@ -132,6 +211,10 @@ impl Stored for Command {
                 AgentChange::Stopped | AgentChange::Missed { .. } => None,
             });
             set_health(reports, read_health(rest, format)?);
+        } else if let Self::Admit(admission) = &mut command {
+            set_labels(&mut admission.batches, read_v4(rest, format)?);
+        } else if let Self::UserAction { action: UserAction::SetSilence(silence), .. } = &mut command {
+            silence.recurrence = read_v4(rest, format)?;
         }
         Ok(command)
     }
@@ -154,17 +237,33 @@ fn read_health(bytes: &[u8], format: u32) -> Result<AgentHealth, CodecError> {
 
 impl Stored for (Author, UserAction) {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
-        check_action(&self.1, format)?;
-        Ok(postcard::to_stdvec(self)?)
+        with_action(self, &self.1, format)
+    }
+
+    fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
+        let ((author, mut action), rest) = postcard::take_from_bytes(bytes)?;
+        if let UserAction::SetSilence(silence) = &mut action {
+            silence.recurrence = read_v4(rest, format)?;
+        }
+        Ok((author, action))
     }
 }
 
-/// Returns an error if the format does not have the action.
-fn check_action(action: &UserAction, format: u32) -> Result<(), CodecError> {
-    let is_oidc = matches!(action, UserAction::ChangeAccount(AccountChange::LogInWithOidc { .. }));
-    let is_revocation = matches!(action, UserAction::Revoke(_));
-    let is_new = is_oidc && format < ACCOUNTS_FORMAT || is_revocation && format < REVOCATIONS_FORMAT;
-    if is_new { Err(CodecError::NotFinalized(format)) } else { Ok(()) }
+/// Encodes a value that contains the action. Returns an error if the format does not have the action.
+fn with_action(value: &impl Serialize, action: &UserAction, format: u32) -> Result<Vec<u8>, CodecError> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every format has the others")]
+    let since = match action {
+        UserAction::ChangeAccount(AccountChange::LogInWithOidc { .. }) => ACCOUNTS_FORMAT,
+        UserAction::Revoke(_) => REVOCATIONS_FORMAT,
+        UserAction::ChangeException { .. } => INCIDENTS_FORMAT,
+        UserAction::SetSilence(silence) if silence.recurrence.is_some() => INCIDENTS_FORMAT,
+        _ => FIRST_FORMAT,
+    };
+    if format < since {
+        return Err(CodecError::NotFinalized(format));
+    }
+    let bytes = postcard::to_stdvec(value)?;
+    if let UserAction::SetSilence(silence) = action { append_v4(bytes, &silence.recurrence, format) } else { Ok(bytes) }
 }
 
 /// A value that cannot be turned into bytes or back.

@@ -42,14 +42,13 @@ fn advice() -> String {
     )
 }
 
-fn tracer() -> Tracer {
-    let config = TracerConfig::default();
-    Tracer::new(config.default_borrowed_bytes_value(&[0; 16]).default_string_value("rule=x".to_owned()))
+fn samples() -> TracerConfig {
+    TracerConfig::default().default_borrowed_bytes_value(&[0; 16]).default_string_value("rule=x".to_owned())
 }
 
 /// One value of each variant of an enum.
 fn variants<T: DeserializeOwned>() -> Vec<T> {
-    tracer().trace_type(&Samples::new()).unwrap().1
+    Tracer::new(samples()).trace_type(&Samples::new()).unwrap().1
 }
 
 /// Commands that fill every collection of the state, then one of each variant.
@@ -73,7 +72,9 @@ fn commands() -> Vec<Command> {
         8 admit web-1 1 11 quiet shell group-2@chat,desk
         11 tick
         11 claim 11
-        11 sent 11/1 G1";
+        11 sent 11/1 G1
+        11 admit web-1 1 14 ssh/a@pager ssh/b@pager
+        11 resolve b benign";
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let scripted = lines.map(|line| {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -102,7 +103,17 @@ fn commands() -> Vec<Command> {
         let state = tiercel_health::State::Failed;
         report.components.push(Component { name: "detect".into(), state, reason: "stalled".into(), since_ms: 9 });
     }
-    let others = [archived, configured, token, unhealthy].into_iter();
+    let mut nightly = command(UnixMillis(12_000), "silence", &["2", "20", "900", "rule=backup"]);
+    if let Command::UserAction { action: UserAction::SetSilence(silence), .. } = &mut nightly {
+        silence.recurrence = Some(Recurrence { every_ms: 100_000.try_into().unwrap(), duration_ms: 9 });
+    }
+    let fields = vec![ExceptionField { name: "fd.name".into(), operator: "=".into(), value: "/a".into() }];
+    let [rule, reason, author] = ["shell", "normal", ""].map(Into::into);
+    let exception =
+        Exception { rule, is_correlation: false, fields, reason, author, proposed_at: at, accepted_by: None };
+    let action = UserAction::ChangeException { id: "e".into(), change: ExceptionChange::Propose(exception) };
+    let proposed = Command::UserAction { at, author: ada(), action };
+    let others = [archived, configured, token, unhealthy, nightly, proposed].into_iter();
     scripted.chain(others).chain(changes).chain(accounts).chain(actions).chain(variants()).collect()
 }
 
@@ -201,6 +212,27 @@ fn accounts_change_as_before_until_the_upgrade_is_finalized() {
 }
 
 #[test]
+fn upgrade_keeps_the_state_and_starts_incidents_when_it_is_finalized() {
+    let stored = fs::read(file(3, "state")).unwrap();
+    let mut state = State::from_format(3, &stored).unwrap();
+    let mut upgraded = State::from_format(4, &state.to_format(4).unwrap()).unwrap();
+    assert!(upgraded.to_format(3).unwrap() == stored);
+
+    let attack = |at| command(UnixMillis(at), "direct", &["ssh/a@pager", "ssh/b@pager"]);
+    let before = state.counters().notifications;
+    // A member of the previous release gets the command without its labels.
+    state.apply(Command::from_format(3, &attack(20_000).to_format(3).unwrap()).unwrap());
+    upgraded.apply(attack(20_000));
+    assert!(upgraded.to_format(3).unwrap() == state.to_format(3).unwrap());
+    assert_eq!((upgraded.incidents().count(), upgraded.counters().notifications - before), (0, 2));
+
+    let change = MembershipChange::RaiseFormat { format: 4 };
+    upgraded.apply(Command::ChangeMembership { at: UnixMillis(0), author: ada(), change });
+    upgraded.apply(attack(21_000));
+    assert_eq!(upgraded.incidents().count(), 1);
+}
+
+#[test]
 fn format_before_the_first_release_is_rejected() {
     let encoded = Encoded { format: 1, bytes: state().to_format(FORMAT).unwrap().into() };
     let error = encoded.decode::<State>().unwrap_err().to_string();
@@ -209,7 +241,7 @@ fn format_before_the_first_release_is_rejected() {
 
 /// Describes the bytes of each stored type: names, order and types of its fields and variants.
 fn types() -> String {
-    let (mut tracer, samples) = (tracer(), Samples::new());
+    let (mut tracer, samples) = (Tracer::new(samples().default_u64_value(1)), Samples::new());
     macro_rules! trace {
         ($($stored:ty),* $(,)?) => { $(tracer.trace_type::<$stored>(&samples).unwrap();)* };
     }
@@ -237,12 +269,21 @@ fn types() -> String {
         Stage,
         BundleResult,
         BundleChange,
+        ExceptionChange,
         UserAction
     );
     trace!(tiercel_health::State);
     trace!(
         AgentState,
-        AgentChange, Subject, PendingContent, DeliveryState, Command, GroupProgress, StateV3, HeartbeatReport
+        AgentChange,
+        Subject,
+        PendingContent,
+        DeliveryState,
+        Command,
+        GroupProgress,
+        StateV4,
+        HeartbeatReport,
+        IncidentLabels
     );
     let registry = tracer.registry().expect("every enum is in the lists above");
     registry.iter().fold(String::new(), |text, (name, format)| format!("{text}{name}: {format:?}\n"))

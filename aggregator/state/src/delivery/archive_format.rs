@@ -12,6 +12,8 @@ use crate::{AlertOutcome, ArchiveAlert, Sender, SenderKind, UnixMillis, rfc3339}
 struct ArchiveEnvelope {
     alert_id: String,
     fingerprint: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    incident: Option<String>,
     received_at: String,
     log_index: u64,
     log_offset: u32,
@@ -35,6 +37,7 @@ impl ArchiveAlert {
         let envelope = ArchiveEnvelope {
             alert_id: self.alert_id.to_string(),
             fingerprint: self.fingerprint.to_string(),
+            incident: self.incident.map(|id| id.to_string()),
             received_at: rfc3339(self.received_at),
             log_index: self.log_index,
             log_offset: self.log_offset,
@@ -59,6 +62,7 @@ impl ArchiveAlert {
             log_index: envelope.log_index,
             log_offset: envelope.log_offset,
             fingerprint: Fingerprint(u128::from_str_radix(&envelope.fingerprint, 16)?),
+            incident: envelope.incident.map(|id| id.parse()).transpose()?,
             seen: envelope.duplicates + 1,
             outcome: envelope.outcome,
             sender: Sender { kind: kind.ok_or_else(|| anyhow!("unknown kind of sender"))?, name: envelope.sender.name },

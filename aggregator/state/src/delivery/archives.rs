@@ -27,6 +27,8 @@ pub struct ArchiveAlert {
     /// Index of the alert within this entry.
     pub log_offset: u32,
     pub fingerprint: Fingerprint,
+    /// The record of its scope, which may become an incident.
+    pub incident: Option<AlertId>,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
     pub outcome: AlertOutcome,

@@ -30,6 +30,8 @@ pub struct Route {
     pub receiver: Text,
     /// How findings are grouped; `None` if each finding gets a notification of its own.
     pub group_by: Option<GroupBy>,
+    /// Whether the receiver gets one thread for an incident.
+    pub incidents: bool,
     /// `continue`: whether the following siblings are evaluated after this route has matched.
     pub continue_matching: bool,
     /// Child routes in the order of evaluation.
@@ -57,6 +59,8 @@ pub struct Targets {
     pub receivers: Vec<Target>,
     /// Time interval that mutes the selected routes, if no receiver is left.
     pub muted_by: Option<Text>,
+    /// The receivers that get one thread for an incident.
+    pub with_incidents: Vec<Text>,
 }
 
 /// What a route does with an alert.
@@ -83,6 +87,7 @@ impl Route {
             mute_time_intervals: Vec::new(),
             receiver,
             group_by: None,
+            incidents: false,
             continue_matching: false,
             children,
         }
@@ -91,13 +96,16 @@ impl Route {
     /// Returns the receivers that are notified about the alert at this time.
     pub fn targets(&self, alert: &Alert, now: UnixMillis) -> Targets {
         let mut receivers: Vec<Target> = Vec::new();
-        let mut muted_by = None;
+        let (mut muted_by, mut with_incidents) = (None, Vec::new());
         self.select(alert, &mut |route| match route.muted_by(now) {
             Some(interval) => muted_by = muted_by.take().or_else(|| Some(interval.clone())),
             None if receivers.iter().any(|it| it.receiver == route.receiver) => {}
-            None => receivers.push(route.target(alert)),
+            None => {
+                receivers.push(route.target(alert));
+                with_incidents.extend(route.incidents.then(|| route.receiver.clone()));
+            }
         });
-        Targets { muted_by: muted_by.filter(|_| receivers.is_empty()), receivers }
+        Targets { muted_by: muted_by.filter(|_| receivers.is_empty()), receivers, with_incidents }
     }
 
     /// Returns this route and all routes below it, with the conditions of the routes from the root to each. Those below a
@@ -394,10 +402,16 @@ mod tests {
         let all: Vec<_> =
             root.all().into_iter().map(|(path, route)| format!("{} {}", route.receiver, path.len())).collect();
         assert_eq!(all, ["chat 2", "shells 2", "databases 3", "pager 2", "rest 2", "default 1"]);
-        assert_eq!(root.targets(&alert, NOW), Targets { receivers: vec![Target::alone("pager")], muted_by: None });
+        assert_eq!(
+            root.targets(&alert, NOW),
+            Targets { with_incidents: Vec::new(), receivers: vec![Target::alone("pager")], muted_by: None }
+        );
         let inactive = Route { active_time_intervals: vec![never], ..root };
         let inactive = Route { children: Vec::new(), ..inactive };
-        assert_eq!(inactive.targets(&alert, NOW), Targets { receivers: Vec::new(), muted_by: Some("never".into()) });
+        assert_eq!(
+            inactive.targets(&alert, NOW),
+            Targets { with_incidents: Vec::new(), receivers: Vec::new(), muted_by: Some("never".into()) }
+        );
     }
 
     #[test]

@@ -36,14 +36,14 @@ pub(crate) struct OpenSummary {
 
 impl RateLimitSummaries {
     /// Adds a finding to the summary of its rule for the receiver. `limited` is `None` if the finding is within the rate
-    /// limits, but too much is pending for the receiver.
+    /// limits, but too much is pending for the receiver. Returns whether it is one of the samples.
     pub(crate) fn count(
         &mut self,
         receiver: &Text,
         finding: &PendingFinding,
         limited: Option<&RateLimited>,
         interval_ms: u64,
-    ) {
+    ) -> bool {
         let alert = &finding.alert;
         let now = finding.received_at;
         let mut key = (limited.map_or(&alert.rule, |limited| &limited.summary_rule).clone(), receiver.clone());
@@ -58,6 +58,7 @@ impl RateLimitSummaries {
         });
         let is_notified = limited.is_some_and(|limited| limited.is_notified);
         open_summary.summary.add(alert, finding.alert_id, now, is_notified);
+        open_summary.summary.samples.last() == Some(&finding.alert_id)
     }
 
     /// Returns the summaries whose interval has ended, with their receivers.
@@ -93,6 +94,7 @@ impl RateLimitSummary {
             hosts: BTreeMap::new(),
             alerts_of_other_hosts: 0,
             samples: Vec::new(),
+            examples: Vec::new(),
         }
     }
 

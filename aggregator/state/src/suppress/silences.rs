@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
@@ -45,6 +46,17 @@ pub struct Silence {
     pub updated_at: UnixMillis,
     /// Alerts that it suppressed. An accepted alert is counted by one silence at most.
     pub alerts: u64,
+    /// New in format 4, so only the codec stores it.
+    #[serde(skip)]
+    pub recurrence: Option<Recurrence>,
+}
+
+/// Limits a silence to periods that begin with its start time. Between them, it is pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recurrence {
+    /// From the start of one period to that of the next.
+    pub every_ms: NonZeroU64,
+    pub duration_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,17 +87,28 @@ impl Silence {
     pub fn state(&self, now: UnixMillis) -> SilenceState {
         if now >= self.ends_at {
             SilenceState::Expired
-        } else if now >= self.starts_at {
+        } else if now >= self.starts_at
+            && self.recurrence.is_none_or(|it| now.since_ms(self.began_at(now)) < it.duration_ms)
+        {
             SilenceState::Active
         } else {
             SilenceState::Pending
         }
     }
 
+    /// Returns the start of its latest period, or its start time.
+    fn began_at(&self, now: UnixMillis) -> UnixMillis {
+        let passed = now.since_ms(self.starts_at);
+        self.starts_at.plus_ms(self.recurrence.map_or(0, |it| passed - passed % it.every_ms))
+    }
+
     /// Describes it for the audit log.
     pub(crate) fn describe(&self) -> String {
         let minutes = self.ends_at.since_ms(self.starts_at).div_ceil(60_000);
-        format!("{} for {minutes} min: {}", self.matchers, self.comment)
+        let periods = self
+            .recurrence
+            .map(|it| format!(", {} min of every {}", it.duration_ms / 60_000, it.every_ms.get() / 60_000));
+        format!("{} for {minutes} min{}: {}", self.matchers, periods.unwrap_or_default(), self.comment)
     }
 
     /// Whether the silence covers all alerts of the summary. If it tests details that the summary does not contain, it may
@@ -199,8 +222,10 @@ impl Silences {
     /// Adds a silence, or updates the one with the same ID. Suppressed alerts stay counted by their silence, so an
     /// expired silence and the matchers of a silence cannot be changed.
     pub(crate) fn set(&mut self, mut silence: Silence, now: UnixMillis) -> Result<(), UserActionError> {
-        silence.starts_at = silence.starts_at.max(now);
-        if silence.ends_at <= silence.starts_at {
+        // The start time of a recurring silence says at which time of the day its periods begin.
+        let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
+        silence.starts_at = if keeps_start { silence.starts_at } else { silence.starts_at.max(now) };
+        if silence.ends_at <= silence.starts_at.max(now) {
             return Err(UserActionError::EndsTooEarly);
         }
         let is_full = self.by_id.values().filter(|it| it.state(now) != SilenceState::Expired).count() >= SILENCES_MAX;
@@ -210,7 +235,8 @@ impl Silences {
             }
             Some(known) => {
                 // An active silence keeps its start time.
-                silence.starts_at = if known.starts_at <= now { known.starts_at } else { silence.starts_at };
+                silence.starts_at =
+                    if known.starts_at <= now && !keeps_start { known.starts_at } else { silence.starts_at };
                 silence.alerts = known.alerts;
                 *known = silence;
             }
@@ -296,7 +322,11 @@ impl Silences {
 
     /// Whether a silence started after `before` and not later than `now`.
     pub(crate) fn any_began(&self, before: UnixMillis, now: UnixMillis) -> bool {
-        self.by_id.values().any(|silence| before < silence.starts_at && silence.starts_at <= now)
+        self.by_id.values().map(|silence| silence.began_at(now)).any(|began_at| before < began_at && began_at <= now)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Silence> {
+        self.by_id.values_mut()
     }
 
     /// Removes silences that expired long ago, and the oldest beyond the limit.

@@ -78,7 +78,7 @@ fn finding_is_open_until_a_person_or_a_silence_takes_care_of_it() {
 }
 
 #[test]
-fn resolved_finding_reopens_when_it_is_worse_or_ten_times_as_frequent() {
+fn expected_finding_reopens_when_it_is_worse_but_not_when_it_is_more_frequent() {
     check(
         "
         0s direct a a b
@@ -101,31 +101,31 @@ fn resolved_finding_reopens_when_it_is_worse_or_ten_times_as_frequent() {
             1s resolve b benign
             2s direct a a a a a a a a a a a a a a a a a b
               Accepted { through: Sequence(21) }
-              4 a duplicate of 1, seen 3
-              5 a duplicate of 1, seen 4
-              6 a duplicate of 1, seen 5
-              7 a duplicate of 1, seen 6
-              8 a duplicate of 1, seen 7
-              9 a duplicate of 1, seen 8
-              10 a duplicate of 1, seen 9
-              11 a duplicate of 1, seen 10
-              12 a duplicate of 1, seen 11
-              13 a duplicate of 1, seen 12
-              14 a duplicate of 1, seen 13
-              15 a duplicate of 1, seen 14
-              16 a duplicate of 1, seen 15
-              17 a duplicate of 1, seen 16
-              18 a duplicate of 1, seen 17
-              19 a duplicate of 1, seen 18
-              20 a duplicate of 1, seen 19
-              21 b duplicate of 3, seen 2
+              4 a expected by ada
+              5 a expected by ada
+              6 a expected by ada
+              7 a expected by ada
+              8 a expected by ada
+              9 a expected by ada
+              10 a expected by ada
+              11 a expected by ada
+              12 a expected by ada
+              13 a expected by ada
+              14 a expected by ada
+              15 a expected by ada
+              16 a expected by ada
+              17 a expected by ada
+              18 a expected by ada
+              19 a expected by ada
+              20 a expected by ada
+              21 b expected by ada
             a on web-1: resolved, 19 alerts
             b on web-1: resolved, 2 alerts
             4s direct a b^
               Accepted { through: Sequence(23) }
-              22 a duplicate of 1, seen 20
+              22 a expected by ada
               23 b notified hook
-            a on web-1: open, 20 alerts
+            a on web-1: resolved, 20 alerts
             b on web-1: open, 3 alerts
         "#]],
     );

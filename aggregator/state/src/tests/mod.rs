@@ -4,6 +4,7 @@ mod agents;
 mod decisions;
 mod findings;
 mod groups;
+mod incidents;
 mod outbox;
 mod properties;
 mod sent_messages;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use expect_test::Expect;
 use prost::Message as _;
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, Priority, Scope, Tactics, Timestamp};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 
@@ -163,6 +164,7 @@ fn silence(words: &[&str]) -> Silence {
         comment: "known".into(),
         updated_at: UnixMillis(0),
         alerts: 0,
+        recurrence: None,
     }
 }
 
@@ -219,9 +221,16 @@ fn item(word: &str) -> Item {
     }
 }
 
-/// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes it critical.
+/// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes it critical, a final `_` a
+/// notice. With `SCOPE/` before it, it has a scope, and the receiver `pager` gets incidents.
 fn alert(rule: &str, receivers: &str) -> StoredAlert {
-    let finding = rule.trim_end_matches('^');
+    let (scope, rule) = rule.split_once('/').map_or((None, rule), |(scope, rule)| (Some(scope), rule));
+    let incident = scope.map(|name| IncidentLabels {
+        scope: Scope { key: fingerprint(name), name: name.into(), pod: "".into() },
+        tactics: Tactics::default(),
+        receivers: vec!["pager".into()],
+    });
+    let finding = rule.trim_end_matches(['^', '_']);
     let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
     // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.
     let (finding, hostname) = hostname.strip_prefix('=').map_or((finding, hostname), |hostname| (spread, hostname));
@@ -230,6 +239,8 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         rule: rule.into(),
         priority: if rule.starts_with("critical") || rule.ends_with('^') {
             Priority::Critical
+        } else if rule.ends_with('_') {
+            Priority::Notice
         } else {
             Priority::Warning
         },
@@ -250,6 +261,7 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         resource: alert.hostname.clone(),
         fingerprint: fingerprint(finding),
         spread_key: fingerprint(spread),
+        incident: incident.map(Arc::new),
         targets: receivers.split(',').filter(|name| !["none", "muted"].contains(name)).map(target).collect(),
         muted_by: (receivers == "muted").then(|| "night".into()),
         inhibitions: inhibitions(name).into(),
@@ -325,6 +337,7 @@ fn describe(applied: &Applied, output: &mut String) {
                     AlertOutcome::Acknowledged { by } => format!("acknowledged by {by}"),
                     AlertOutcome::Inhibited { by } => format!("inhibited by {}", by.sequence),
                     AlertOutcome::Silenced { by, .. } => format!("silenced by {}", by.as_u128()),
+                    AlertOutcome::Expected { by } => format!("expected by {by}"),
                     AlertOutcome::Muted { by } => format!("muted by {by}"),
                 };
                 writeln!(output, "  {} {} {outcome}", record.id.sequence, record.alert.rule).unwrap();

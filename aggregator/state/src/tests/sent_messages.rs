@@ -51,13 +51,14 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
     check(&format!("{sent}\n4s reopen a"), "2 Open Some(\"C1\") x1");
     // It expires when the finding was inactive for ten minutes, which is noticed once an hour.
     check(&format!("{sent}\n4s claim 2\n5s sent 2/1 C1\n3601s tick"), "3 Open Some(\"C1\") x1");
-    // A resolved finding gets a new message when it recurs.
     let resolved = format!("{sent}\n4s resolve a benign");
     check(&resolved, "2 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1");
-    check(&format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"), "3 Alert None x1 in C1");
-    // People have noticed the decision, so the thread gets no second reply when the first message is updated.
-    let recurred = format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a\n8s claim 3\n9s sent 3/1 C1");
-    check(&recurred, "4 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1");
+    check(&format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"), "");
+    // An attack gets a new message when it recurs.
+    let recurred = format!("{sent}\n4s resolve a true_positive\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a");
+    check(&recurred, "3 Alert None x1 in C1");
+    // People have noticed it, so the thread gets no second reply when the first message is updated.
+    check(&format!("{recurred}\n8s claim 3\n9s sent 3/1 C1"), "4 Open Some(\"C1\") x1");
     // The next one waits until the first is delivered, so that they arrive in order.
     let sending = format!("{sent}\n4s claim 2\n5s reopen a");
     check(&sending, "");

@@ -10,7 +10,7 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use crate::collections::persistent_map::PersistentMap;
-use crate::format::RETURNING_ATTACKS_FORMAT;
+use crate::format::{INCIDENTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::notification::summarises;
 use crate::{AlertOutcome, StoredAlert, UnixMillis};
 
@@ -33,7 +33,7 @@ const CHANGES_MAX: usize = 4_096;
 /// Findings need attention from this priority on.
 const OPEN_PRIORITY: Priority = Priority::Warning;
 
-/// A resolved finding reopens when it is this many times as frequent as before.
+/// Before format 4, a resolved finding reopens when it is this many times as frequent as before.
 const REOPEN_FACTOR: u32 = 10;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -62,6 +62,10 @@ pub struct TrackedFinding {
     pub decision: Option<Decision>,
     /// The last silence that matched. The finding is silenced while that silence is active.
     pub silence: Option<Uuid>,
+    /// The same for the same activity on other resources. New in format 4, so only the codec stores it, and it is 0 until the
+    /// first alert after the upgrade.
+    #[serde(skip)]
+    pub spread_key: u128,
     /// Alerts per hour, beginning with the hour of `last_at` and going back.
     trend: [u32; TREND_HOURS],
 }
@@ -83,9 +87,10 @@ impl AlertCounts {
         Self { hostnames: Vec::new(), priority, first_at: at, last_at: at, alerts: 0, trend: [0; TREND_HOURS] }
     }
 
-    pub fn add(&mut self, alerts: u64, at: UnixMillis, priority: Priority, hostname: &str) {
+    /// Adds alerts from `first_at` to `at`. Within the last day, they must be of one hour.
+    pub fn add(&mut self, alerts: u64, [first_at, at]: [UnixMillis; 2], priority: Priority, hostname: &str) {
         shift(&mut self.trend, self.last_at, at);
-        (self.first_at, self.last_at) = (self.first_at.min(at), self.last_at.max(at));
+        (self.first_at, self.last_at) = (self.first_at.min(first_at), self.last_at.max(at));
         let hours = usize::try_from(self.last_at.0 / HOUR_MS - at.0 / HOUR_MS).unwrap_or(TREND_HOURS);
         if let Some(count) = self.trend.get_mut(hours) {
             *count = count.saturating_add(u32::try_from(alerts).unwrap_or(u32::MAX));
@@ -163,7 +168,7 @@ impl Classification {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FindingStatus {
     /// It needs attention.
     Open,
@@ -212,8 +217,16 @@ pub enum NewStatus {
 }
 
 impl Decision {
+    /// The person who decided.
+    pub fn owner(&self) -> &Text {
+        match self {
+            Self::Acknowledged(acknowledgement) => &acknowledgement.owner,
+            Self::Resolved(resolution) => &resolution.owner,
+        }
+    }
+
     /// When the person decided.
-    pub(crate) fn since(&self) -> UnixMillis {
+    pub fn since(&self) -> UnixMillis {
         match self {
             Self::Acknowledged(acknowledgement) => acknowledgement.since,
             Self::Resolved(resolution) => resolution.since,
@@ -243,6 +256,7 @@ impl TrackedFinding {
             decision: None,
             trend: [0; TREND_HOURS],
             silence: None,
+            spread_key: 0,
         }
     }
 
@@ -276,6 +290,12 @@ impl TrackedFinding {
         }
     }
 
+    /// Returns the resolution if it says that the activity is no attack.
+    pub fn expectation(&self) -> Option<&Resolution> {
+        let Some(Decision::Resolved(resolution)) = &self.decision else { return None };
+        Some(resolution).filter(|it| it.classification != Classification::TruePositive)
+    }
+
     /// Returns the status; `is_active` says whether a silence is active. Findings with a low priority have none until a
     /// person decides.
     pub(crate) fn status(&self, is_active: impl Fn(Uuid) -> bool) -> Option<FindingStatus> {
@@ -302,6 +322,7 @@ impl TrackedFinding {
         self.priority = self.priority.min(alert.priority);
         (self.latest, self.last_at) = (id, now);
         self.alerts += 1;
+        self.spread_key = if format >= INCIDENTS_FORMAT { alert.spread_key } else { 0 };
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
             self.hostnames.push(alert.hostname.clone());
         }
@@ -316,6 +337,7 @@ impl TrackedFinding {
             | AlertOutcome::NoRoute
             | AlertOutcome::Acknowledged { .. }
             | AlertOutcome::Inhibited { .. }
+            | AlertOutcome::Expected { .. }
             | AlertOutcome::Muted { .. } => None,
         };
         let reopens = match &self.decision {
@@ -327,9 +349,8 @@ impl TrackedFinding {
                 // The clean-up has failed.
                 let has_returned =
                     resolution.classification == Classification::TruePositive && format >= RETURNING_ATTACKS_FORMAT;
-                has_returned
-                    || is_worse
-                    || sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR)
+                let is_frequent = || sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR);
+                has_returned || is_worse || (format < INCIDENTS_FORMAT && is_frequent())
             }
             None => false,
         };
@@ -395,17 +416,26 @@ impl TrackedFindings {
         (oldest <= change.saturating_add(1)).then(|| later.map(|(_, fingerprint)| *fingerprint))
     }
 
-    /// Returns the owner if the finding of the alert is acknowledged, and counts the alert. Alerts with a higher priority
-    /// than all before are not suppressed.
-    pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<Text> {
-        let finding = self.by_fingerprint.get_mut(alert.fingerprint)?;
-        if alert.priority < finding.priority || finding.acknowledgement(now).is_none() {
-            return None;
+    /// Returns the outcome if the finding of the alert is acknowledged, which counts the alert, or resolved as expected. Alerts
+    /// with a higher priority than all before are not suppressed.
+    pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis, format: u32) -> Option<AlertOutcome> {
+        let finding = self.by_fingerprint.get_mut(alert.fingerprint).filter(|it| alert.priority >= it.priority)?;
+        if let Some(resolution) = finding.expectation().filter(|_| format >= INCIDENTS_FORMAT) {
+            return Some(AlertOutcome::Expected { by: resolution.owner.clone() });
         }
+        finding.acknowledgement(now)?;
         let Some(Decision::Acknowledged(acknowledgement)) = &mut Arc::make_mut(finding).decision else { return None };
         acknowledgement.last_at = now;
         acknowledgement.alerts += 1;
-        Some(acknowledgement.owner.clone())
+        Some(AlertOutcome::Acknowledged { by: acknowledgement.owner.clone() })
+    }
+
+    /// Sets [`TrackedFinding::spread_key`] of all findings, in the order of their fingerprints.
+    pub(crate) fn set_spread_keys(&mut self, keys: Vec<u128>) {
+        let fingerprints: Vec<u128> = self.iter().map(|(fingerprint, _)| fingerprint).collect();
+        for (fingerprint, key) in fingerprints.into_iter().zip(keys) {
+            self.by_fingerprint.get_mut(fingerprint).into_iter().for_each(|it| Arc::make_mut(it).spread_key = key);
+        }
     }
 
     /// Counts an alert, and returns how many other findings were evicted for it.

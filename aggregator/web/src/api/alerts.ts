@@ -66,18 +66,7 @@ export function priorityClass(priority: string): string {
   return priority.toLowerCase();
 }
 
-/** ATT&CK tactics in the order of an attack, as conditions name them. */
-export const TACTICS: [string, string][] = [
-  ["initial_access", "Initial access"],
-  ["execution", "Execution"],
-  ["persistence", "Persist\u00adence"],
-  ["privilege_escalation", "Privilege escalation"],
-  ["defense_evasion", "Defense evasion"],
-  ["credential_access", "Credential access"],
-  ["discovery", "Discovery"],
-  ["lateral_movement", "Lateral movement"],
-  ["collection", "Collection"],
-  ["command_and_control", "Command & control"],
-  ["exfiltration", "Exfil\u00adtration"],
-  ["impact", "Impact"],
-];
+/** Returns the name of a rule without who did it and where, which the context shows. */
+export function labelOf(rule: string): string {
+  return rule.replace(/ (by (an? )?unexpected .*|(in|from) (a )?container)$/i, "");
+}

@@ -27,6 +27,7 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
 
   const load = useCallback(async () => {
     running.current?.abort();
+    running.current = null;
     if (path === null) return setState({ path, value: null, error: null });
     const controller = new AbortController();
     running.current = controller;
@@ -40,7 +41,10 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
       setState((old) => ({ path, value: reason.status === 404 ? null : old.value, error: reason }));
     } finally {
       clearTimeout(slow);
-      if (running.current === controller) setSlow(false);
+      if (running.current === controller) {
+        running.current = null;
+        setSlow(false);
+      }
     }
   }, [path]);
 
@@ -48,7 +52,9 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
     load();
     return () => running.current?.abort();
   }, [load, revision.value]);
-  useInterval(load, interval);
+  // A request that takes longer than the interval must be able to finish.
+  const refresh = useCallback(() => running.current === null && load(), [load]);
+  useInterval(refresh, interval);
   return {
     value: state.value,
     error: state.error,

@@ -18,9 +18,10 @@ export interface Pages<T, P> extends Data<P> {
 }
 
 const PAGE_ROWS = 200;
-/** Rows that are checked for changes. If all of them are new, the list is loaded again. */
+/** Rows that are checked for changes. If all of them are new, they replace the list. */
 export const RECENT_ROWS = 50;
 const REFRESH_MS = 10_000;
+const FOLLOW_MS = 1_000;
 /** Rows that the browser keeps. Above that, the time range has to be narrowed. */
 const ROWS_MAX = 100_000;
 
@@ -30,17 +31,18 @@ interface List<T> {
   cursor: string | null;
 }
 
-/** Loads the list of a path that already has parameters. */
+/** Loads the list of a path that already has parameters. If it is followed, new rows are shown at once. */
 export function usePages<T, P extends Page>(
   path: string,
   rowsOf: (page: P) => T[],
   keyOf: (row: T) => string,
+  isFollowed: boolean,
 ): Pages<T, P> {
   const first = useData<P>(`${path}&limit=${PAGE_ROWS}`);
   const [list, setList] = useState<List<T>>({ path: "", rows: [], cursor: null });
   const isLoading = useRef(false);
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
-  const recent = useData<P>(recentPath, REFRESH_MS);
+  const recent = useData<P>(recentPath, isFollowed ? FOLLOW_MS : REFRESH_MS);
   const latest = recentPath && recent.value && recent.loadedPath === recentPath ? rowsOf(recent.value) : [];
 
   useEffect(() => {
@@ -54,14 +56,15 @@ export function usePages<T, P extends Page>(
   const known = new Set(list.rows.map(keyOf));
   const fresh = latest.filter((row) => !known.has(keyOf(row)));
   const showNew = () => {
-    if (fresh.length < RECENT_ROWS) return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
-    setList({ path: "", rows: [], cursor: null });
-    first.reload();
+    if (fresh.length < RECENT_ROWS && list.rows.length < ROWS_MAX)
+      return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
+    // There may be further rows between these and the old ones.
+    setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
   };
-  const isEmpty = recentPath !== null && list.rows.length === 0 && fresh.length > 0;
+  const isDue = recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
   useEffect(() => {
-    if (isEmpty) showNew();
-  }, [isEmpty]);
+    if (isDue) showNew();
+  }, [isDue]);
   const more = async () => {
     const { cursor } = list;
     if (isLoading.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX) return;

@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { get, query, request } from "../api/client";
 import { useData } from "../api/data";
-import type { ConditionCheck, ConditionError, Facets, Field, Fields } from "../api/types";
+import type { Alerts, ConditionCheck, ConditionError, Facets, Field, Fields } from "../api/types";
 import { type Completion, completionAt, operatorsFor, quote, tokenize } from "../condition";
 import { count, visible } from "../format";
 import { useKeys } from "../keys";
@@ -209,6 +209,7 @@ function remember(condition: string): void {
 function useSuggestions(text: string, caret: number | null, fields: Field[]): Suggestion[] {
   const completion = caret === null ? null : completionAt(text, caret);
   const values = useValues(completion?.kind === "value" ? completion : null);
+  const recentAlerts = useData<Alerts>(completion && "/v1/alerts?limit=200").value?.alerts ?? [];
   if (!completion) return [];
   if (!text) return recent().map((condition) => ({ text: condition, insert: condition }));
   if (completion.kind === "value") return values;
@@ -216,7 +217,10 @@ function useSuggestions(text: string, caret: number | null, fields: Field[]): Su
   const all = completion.kind === "field" ? fields.map(fieldSuggestion) : words(completion, fields);
   const matching = all.filter((item) => item.text.includes(completion.prefix) && item.text !== completion.prefix);
   const startsWith = (item: Suggestion) => Number(item.text.startsWith(completion.prefix));
-  return matching.sort((left, right) => startsWith(right) - startsWith(left)).slice(0, SUGGESTIONS_MAX);
+  const uses = ({ text }: Suggestion) => recentAlerts.filter((it) => text in it || text in it.output_fields).length;
+  return matching
+    .sort((left, right) => startsWith(right) - startsWith(left) || uses(right) - uses(left))
+    .slice(0, SUGGESTIONS_MAX);
 }
 
 function fieldSuggestion({ name, type, description }: Field): Suggestion {

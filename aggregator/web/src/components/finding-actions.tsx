@@ -1,28 +1,49 @@
 /** Acknowledge, resolve, silence and annotate findings: one key on every page. */
 import { signal } from "@preact/signals";
+import { useRef, useState } from "preact/hooks";
 import { field } from "../api/alerts";
 import { change } from "../api/client";
 import { may, missingPermission } from "../api/session";
-import type { Finding } from "../api/types";
+import type { Alert, Finding } from "../api/types";
 import { quote } from "../condition";
 import { plural, visible } from "../format";
 import { useKeys } from "../keys";
 import { link, navigate } from "../url";
 import { Dialog } from "./dialog";
+import { ExceptionOffer, type Proposals } from "./exception-offer";
 
-type Target = Pick<Finding, "fingerprint" | "rule" | "resource" | "latest">;
+/** What an action applies to: the findings that the page shows, and none that have arrived since. */
+export interface Subject {
+  name: string;
+  /** An exception needs the rule. */
+  findings: { fingerprint: string; rule?: string }[];
+  /** ID of the incident that gets notes. */
+  incident?: string;
+  /** From which a silence is derived. */
+  latest?: Alert | null;
+}
 
-const dialog = signal<{ kind: "resolve" | "note"; findings: Target[] } | null>(null);
+export function subjectOf(findings: Pick<Finding, "fingerprint" | "rule" | "latest">[]): Subject {
+  const [first] = findings;
+  const name = first && findings.length === 1 ? first.rule : plural(findings.length, "finding");
+  return { name, findings, latest: first?.latest ?? null };
+}
+
+/** Limit of the API. */
+const CHANGED_MAX = 1_000;
+
+const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(null);
 let isSending = false;
 
-export function setStatus(findings: Target[], status: string, more: Record<string, string> = {}) {
-  const fingerprints = findings.map(({ fingerprint }) => fingerprint);
-  const verb = { acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen";
-  return change(`${verb} ${plural(findings.length, "finding")}`, "POST", "/v1/findings/status", {
-    fingerprints,
-    status,
-    ...more,
-  });
+export async function setStatus({ findings }: Subject, status: string, more: Record<string, string> = {}) {
+  const all = [...new Set(findings.map(({ fingerprint }) => fingerprint))];
+  const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
+  for (let start = 0; start < all.length; start += CHANGED_MAX) {
+    // An acknowledgement lasts as long as the finding.
+    const body = { fingerprints: all.slice(start, start + CHANGED_MAX), status, idle_timeout: "30days", ...more };
+    if (!(await change(what, "POST", "/v1/findings/status", body))) return false;
+  }
+  return true;
 }
 
 /** Returns the rule, the place and the program of a finding. Only a namespace is the same place on all hosts. */
@@ -36,116 +57,173 @@ export function silenceMatchers({ rule, latest }: Pick<Finding, "rule" | "latest
   return values.flatMap(([name, value]) => (value ? [`${name} = ${quote(value)}`] : []));
 }
 
-function silence(finding: Target) {
-  navigate(link("/silences", new URLSearchParams(silenceMatchers(finding).map((matcher) => ["new", matcher]))));
+function silence(latest: Alert) {
+  const matchers = silenceMatchers({ rule: latest.rule, latest });
+  navigate(link("/silences", new URLSearchParams(matchers.map((matcher) => ["new", matcher]))));
 }
 
-/** Shortcuts for the selected findings. */
-export function useFindingKeys(findings: Target[]) {
-  const [first] = findings;
+/** Shortcuts for what is selected. */
+export function useFindingKeys(subject: Subject | null) {
   useKeys({
-    a: () => first && may("acknowledge") && setStatus(findings, "acknowledged"),
-    r: () => first && may("acknowledge") && openDialog("resolve", findings),
-    s: () => first && may("silence") && silence(first),
-    n: () => first && may("acknowledge") && openDialog("note", findings),
+    a: () => subject && may("acknowledge") && setStatus(subject, "acknowledged"),
+    r: () => subject?.findings[0] && may("acknowledge") && openDialog("resolve", subject),
+    s: () => subject?.latest && may("silence") && silence(subject.latest),
+    n: () => subject && may("acknowledge") && openDialog("note", subject),
   });
 }
 
-function openDialog(kind: "resolve" | "note", findings: Target[]) {
-  dialog.value = { kind, findings };
+export function openDialog(kind: "resolve" | "note", subject: Subject) {
+  dialog.value = { kind, subject };
 }
 
-export function FindingButtons({ finding, status }: { finding: Target; status: string | null }) {
+export function FindingButtons({ subject, status }: { subject: Subject; status: string | null }) {
   const denied = missingPermission("acknowledge");
-  const isDenied = denied !== undefined;
-  const isHandled = status === "acknowledged" || status === "resolved";
+  const permitted = { disabled: denied !== undefined, title: denied };
+  const { latest } = subject;
   return (
     <>
-      {isHandled ? (
-        <button type="button" disabled={isDenied} title={denied} onClick={() => setStatus([finding], "open")}>
+      {status === "acknowledged" || status === "resolved" ? (
+        <button type="button" {...permitted} onClick={() => setStatus(subject, "open")}>
           Reopen
         </button>
       ) : (
-        <button
-          type="button"
-          class="main"
-          disabled={isDenied}
-          title={denied}
-          onClick={() => setStatus([finding], "acknowledged")}
-        >
+        <button type="button" class="main" {...permitted} onClick={() => setStatus(subject, "acknowledged")}>
           Acknowledge <kbd>A</kbd>
         </button>
       )}
-      <button type="button" disabled={isDenied} title={denied} onClick={() => openDialog("resolve", [finding])}>
+      <button type="button" {...permitted} onClick={() => openDialog("resolve", subject)}>
         Resolve… <kbd>R</kbd>
       </button>
-      <button
-        type="button"
-        disabled={!may("silence")}
-        title={missingPermission("silence")}
-        onClick={() => silence(finding)}
-      >
-        Silence… <kbd>S</kbd>
-      </button>
-      <button type="button" disabled={isDenied} title={denied} onClick={() => openDialog("note", [finding])}>
+      {latest && (
+        <button
+          type="button"
+          disabled={!may("silence")}
+          title={missingPermission("silence")}
+          onClick={() => silence(latest)}
+        >
+          Silence… <kbd>S</kbd>
+        </button>
+      )}
+      <button type="button" {...permitted} onClick={() => openDialog("note", subject)}>
         Note <kbd>N</kbd>
       </button>
     </>
   );
 }
 
-const CLASSIFICATIONS = [
-  ["true_positive", "True positive", "An attack, or a test of one"],
-  ["benign", "Benign", "Detected correctly, and permitted"],
-  ["false_positive", "False positive", "The rule matched something else"],
-] as const;
-
 /** The dialogs that the actions open. Mounted once. */
 export function FindingDialogs() {
   if (!dialog.value) return null;
-  const { kind, findings } = dialog.value;
-  const close = () => {
-    dialog.value = null;
-  };
-  const subject = findings.length === 1 && findings[0] ? visible(findings[0].rule) : plural(findings.length, "finding");
-  const submit = async (data: FormData) => {
-    const text = String(data.get("text"));
-    if (isSending) return;
-    isSending = true;
-    const notes = findings.map(({ fingerprint }) => ({ about: "finding", subject: fingerprint, text }));
-    const changes =
-      kind === "resolve"
-        ? [setStatus(findings, "resolved", { classification: String(data.get("classification")), note: text })]
-        : notes.map((note) => change("add the note", "POST", "/v1/notes", note));
-    // After a failure the dialog stays open, with what was written.
-    if ((await Promise.all(changes)).every(Boolean)) close();
-    isSending = false;
-  };
+  const { kind, subject } = dialog.value;
+  return kind === "resolve" ? <ResolveDialog subject={subject} /> : <NoteDialog subject={subject} />;
+}
+
+function close() {
+  dialog.value = null;
+}
+
+/** After a failure the dialog stays open, with what was written. */
+const submitWith = (send: (text: string, data: FormData) => Promise<unknown>) => async (data: FormData) => {
+  if (isSending) return;
+  isSending = true;
+  if (await send(String(data.get("text")), data)) close();
+  isSending = false;
+};
+
+function Buttons({ name }: { name: string }) {
   return (
-    <Dialog title={kind === "resolve" ? `Resolve ${subject}` : `Note on ${subject}`} onClose={close} onSubmit={submit}>
-      {kind === "resolve" && (
-        <fieldset class="field">
-          <legend>Classification</legend>
-          {CLASSIFICATIONS.map(([value, name, description]) => (
-            <label key={value} class="choice-row">
-              <input type="radio" name="classification" value={value} required /> <b>{name}</b>{" "}
-              <span class="dim">{description}</span>
-            </label>
-          ))}
-        </fieldset>
+    <div class="buttons">
+      <button type="submit" class="main">
+        {name}
+      </button>
+      <button type="button" onClick={close}>
+        Cancel
+      </button>
+    </div>
+  );
+}
+
+function NoteDialog({ subject: { name, findings, incident } }: { subject: Subject }) {
+  const subjects = incident ? [["alert", incident]] : findings.map(({ fingerprint }) => ["finding", fingerprint]);
+  const submit = submitWith(async (text) => {
+    const notes = subjects.map(([about, subject]) =>
+      change("add the note", "POST", "/v1/notes", { about, subject, text }),
+    );
+    return (await Promise.all(notes)).every(Boolean);
+  });
+  return (
+    <Dialog title={`Note on ${visible(name)}`} onClose={close} onSubmit={submit}>
+      <label class="field">
+        <span>Note for other operators</span>
+        <textarea name="text" rows={3} required maxLength={4000} />
+      </label>
+      <Buttons name="Add note" />
+    </Dialog>
+  );
+}
+
+const RESOLUTIONS = [
+  ["true_positive", "As attack", "It is over. The pager's incident is closed; another alert opens it again."],
+  ["benign", "As expected", "This is normal. No more notifications here, unless it gets more severe."],
+] as const;
+
+function ResolveDialog({ subject }: { subject: Subject }) {
+  const [resolution, choose] = useState("");
+  const [offered, setOffered] = useState<string[]>([]);
+  const proposals = useRef<Proposals>(new Map()).current;
+  const isExpected = resolution === "benign";
+  const byRule = Map.groupBy(subject.findings, ({ rule }) => rule ?? "");
+  const submit = submitWith(async (note, data) => {
+    const classification = isExpected && data.has("wrong") ? "false_positive" : resolution;
+    if (!(await setStatus(subject, "resolved", { classification, note }))) return false;
+    for (const [rule, proposal] of proposals) {
+      if (!(await change("propose the exception", "POST", "/v1/exceptions", { ...proposal, reason: note })))
+        return false;
+      proposals.delete(rule);
+    }
+    return true;
+  });
+  const toggle = (rule: string) =>
+    setOffered(offered.includes(rule) ? offered.filter((it) => it !== rule) : [...offered, rule]);
+  const needsReason = isExpected && offered.length > 0;
+  return (
+    <Dialog title={`Resolve ${visible(subject.name)}`} onClose={close} onSubmit={submit}>
+      <fieldset class="field resolutions">
+        <legend class="vh">Resolution</legend>
+        {RESOLUTIONS.map(([value, name, description]) => (
+          <label key={value}>
+            <input type="radio" name="resolution" required onChange={() => choose(value)} /> <b>{name}</b>
+            <span class="dim">{description}</span>
+          </label>
+        ))}
+      </fieldset>
+      {isExpected && (
+        <div class="field">
+          <label class="choice-row">
+            <input type="checkbox" name="wrong" /> The rule is wrong (false positive)
+          </label>
+          {[...byRule].map(([rule, findings]) =>
+            rule ? (
+              <div key={rule}>
+                <label class="choice-row">
+                  <input type="checkbox" checked={offered.includes(rule)} onChange={() => toggle(rule)} /> Propose an
+                  exception{byRule.size > 1 && ` from "${visible(rule)}"`}
+                </label>
+                {offered.includes(rule) && <ExceptionOffer rule={rule} findings={findings} proposals={proposals} />}
+              </div>
+            ) : (
+              <p key="" class="dim">
+                The page of the incident also offers exceptions.
+              </p>
+            ),
+          )}
+        </div>
       )}
       <label class="field">
-        <span>{kind === "resolve" ? "Note (optional)" : "Note for other operators"}</span>
-        <textarea name="text" rows={3} required={kind === "note"} maxLength={4000} />
+        <span>{needsReason ? "Reason" : "Note (optional)"}</span>
+        <textarea name="text" rows={3} required={needsReason} maxLength={4000} />
       </label>
-      <div class="buttons">
-        <button type="submit" class="main">
-          {kind === "resolve" ? "Resolve" : "Add note"}
-        </button>
-        <button type="button" onClick={close}>
-          Cancel
-        </button>
-      </div>
+      <Buttons name="Resolve" />
     </Dialog>
   );
 }

@@ -26,6 +26,7 @@ interface Props<T> {
   /** Heading that is left out at the top. */
   firstGroup: string;
   sort: string;
+  isAscending: boolean;
   onSort: (sort: string) => void;
   /** Key of the opened row. */
   opened: string;
@@ -162,10 +163,10 @@ export function List<T>(props: Props<T>) {
               <th
                 key={column.title}
                 class={column.class}
-                aria-sort={column.sort === props.sort ? "descending" : undefined}
+                aria-sort={column.sort === props.sort ? (props.isAscending ? "ascending" : "descending") : undefined}
                 style={column.width ? { width: `${column.width}px` } : {}}
               >
-                <Title column={column} sort={props.sort} onSort={props.onSort} />
+                <Title column={column} {...props} />
               </th>
             ))}
           </tr>
@@ -180,13 +181,13 @@ export function List<T>(props: Props<T>) {
   );
 }
 
-function Title<T>({ column, sort, onSort }: { column: Column<T>; sort: string; onSort: (sort: string) => void }) {
+function Title<T>({ column, sort, isAscending, onSort }: Props<T> & { column: Column<T> }) {
   const { title, sort: own } = column;
   if (!own) return <>{title}</>;
   return (
     <button type="button" class="link" onClick={() => onSort(own)}>
       {title}
-      {own === sort && " ↓"}
+      {own === sort && (isAscending ? " ↑" : " ↓")}
     </button>
   );
 }

@@ -11,6 +11,7 @@ import "./notification-history.css";
 const NOT_APPLIED: Record<string, string> = {
   silence: "not silenced",
   acknowledgement: "not acknowledged",
+  resolution: "not resolved as expected",
   inhibition: "not inhibited",
   duplicate: "not a duplicate",
   time_interval: "not muted",
@@ -91,6 +92,7 @@ function Decision({ step }: { step: Step }) {
     );
   }
   if (step.kind === "acknowledgement") return <span>Acknowledged by {by}</span>;
+  if (step.kind === "resolution") return <span>Resolved as expected by {by}</span>;
   if (step.kind === "time_interval") return <span>Muted by the time interval {by}</span>;
   if (step.kind === "rate_limit") return <span>Rate-limited, included in the summary</span>;
   const verb = step.kind === "inhibition" ? "Inhibited by another alert" : "Duplicate of an earlier alert";

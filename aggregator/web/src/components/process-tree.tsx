@@ -1,11 +1,12 @@
-/** Ancestors of the process that raised an alert, and its descendants that raised others. */
-import { priorityClass } from "../api/alerts";
+/** The processes that raised alerts, and the ones that started them. */
+import { useState } from "preact/hooks";
+import { labelOf, priorityClass } from "../api/alerts";
 import type { ProcessTree as Tree } from "../api/types";
 import { visible } from "../format";
-import { href, setParams } from "../url";
+import { href } from "../url";
 import "./process-tree.css";
 
-/** Longer trees are collapsed in the middle. */
+/** Longer trees are collapsed. */
 const LINES_MAX = 12;
 
 /** Returns for each process and each of its levels whether the line of that level continues below. */
@@ -19,38 +20,52 @@ export function railsOf({ processes }: Tree): boolean[][] {
   return rails;
 }
 
-/** Returns the name of a rule without who did it and where, which the tree and its alert show. */
-export function labelOf(rule: string): string {
-  return rule.replace(/ (by (an?|unexpected) .*|(in|from) (a )?container)$/i, "");
+/** Returns which processes a collapsed tree keeps: those with an alert, and the marked one with its ancestors. */
+export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
+  const kept = processes.map(
+    ({ alerts, parent }) => alerts.length > 0 || parent === null || processes.length <= LINES_MAX,
+  );
+  for (let index = marked; index !== null; index = processes[index]?.parent ?? null) kept[index] = true;
+  // The line that stands for hidden processes must save room.
+  return kept.map((isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false));
 }
 
-export function ProcessTree({ tree, isFull }: { tree: Tree; isFull: boolean }) {
+interface Props {
+  tree: Tree;
+  marked: number | null;
+  /** Gets the ID of an alert, and the index of its process. */
+  onOpen: (alert: string, process: number) => void;
+}
+
+export function ProcessTree({ tree, marked, onOpen }: Props) {
+  const [isFull, setFull] = useState(false);
   const rails = railsOf(tree);
-  const { processes } = tree;
-  const alerted = tree.alerted ?? 0;
-  const isShown = (index: number) =>
-    isFull ||
-    processes.length <= LINES_MAX ||
-    index < 3 ||
-    Math.abs(index - alerted) < 3 ||
-    index >= processes.length - 4;
+  const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
   let user = "";
   return (
-    <ol class="tree">
-      {processes.map((process, index) => {
-        if (!isShown(index)) {
-          const isFirst = isShown(index - 1);
-          const hidden = processes.slice(index).findIndex((_, next) => isShown(index + next));
-          return isFirst && <li key={index} class="dim">{`… ${hidden} more processes`}</li>;
+    <ol class="tree" tabIndex={0} aria-label="Processes">
+      {tree.processes.map((process, index) => {
+        if (!kept[index] && !kept[index - 1]) return null;
+        const indentation = rails[index]?.map((continues, level, { length }) => (
+          <i key={level} class={level === length - 1 ? (continues ? "t" : "l") : continues ? "v" : ""} />
+        ));
+        if (!kept[index]) {
+          return (
+            <li key={index}>
+              {indentation}
+              <button type="button" class="link" onClick={() => setFull(true)}>
+                {[...kept, true].indexOf(true, index) - index} processes without alerts
+              </button>
+            </li>
+          );
         }
         const isOtherUser = process.user !== user;
         user = process.user;
         return (
-          <li key={index} class={index === tree.alerted ? "alerted" : ""}>
-            {rails[index]?.map((continues, level, { length }) => (
-              <i key={level} class={level === length - 1 ? (continues ? "t" : "l") : continues ? "v" : ""} />
-            ))}
+          <li key={index} class={index === marked ? "alerted" : ""}>
+            {indentation}
             <span class="command" title={visible(process.command || process.exe)}>
+              {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
               {visible(process.command || process.exe)}
             </span>
             {process.alerts.map((alert) => (
@@ -61,7 +76,7 @@ export function ProcessTree({ tree, isFull }: { tree: Tree; isFull: boolean }) {
                 title={visible(alert.rule)}
                 onClick={(event) => {
                   event.preventDefault();
-                  setParams({ open: alert.id });
+                  onOpen(alert.id, index);
                 }}
               >
                 {visible(labelOf(alert.rule))}

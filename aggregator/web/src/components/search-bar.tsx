@@ -1,9 +1,10 @@
 /** Condition, time range and saved views above a list of alerts. */
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { change, query } from "../api/client";
 import { useData } from "../api/data";
 import type { Views } from "../api/types";
-import { weekdayTime } from "../format";
+import { fromInputTime, toInputTime, weekdayTime, zoneName } from "../format";
 import { useKeys } from "../keys";
 import { href, param, setParams, timeRange, withParams } from "../url";
 import { ConditionField } from "./condition";
@@ -49,7 +50,7 @@ export function selectRange(from: number, to: number): void {
   setParams({ since: null, from: new Date(from).toISOString(), to: new Date(to).toISOString() });
 }
 
-function TimeRange() {
+export function TimeRange() {
   const shift = (parts: number) => {
     const [from, to] = bounds();
     const step = (to - from) * parts;
@@ -86,7 +87,40 @@ function TimeRange() {
       <button type="button" onClick={zoomOut}>
         Zoom out <kbd>Z</kbd>
       </button>
+      <TypedRange key={`${from} ${to} ${since} ${zoneName()}`} />
     </Menu>
+  );
+}
+
+function TypedRange() {
+  const [[from, to]] = useState(bounds);
+  const [start, setStart] = useState(toInputTime(from || Date.now()));
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        selectRange(fromInputTime(start), fromInputTime(String(new FormData(event.currentTarget).get("to"))));
+        event.currentTarget.closest("details")?.removeAttribute("open");
+      }}
+    >
+      <label class="field">
+        <span>From ({zoneName()})</span>
+        <input type="datetime-local" required value={start} onInput={(event) => setStart(event.currentTarget.value)} />
+      </label>
+      <label class="field">
+        <span>To</span>
+        <input
+          type="datetime-local"
+          name="to"
+          required
+          min={start}
+          defaultValue={toInputTime((to || Date.now()) + 59_999)}
+        />
+      </label>
+      <button type="submit" class="main">
+        Apply
+      </button>
+    </form>
   );
 }
 

@@ -7,7 +7,7 @@ export const areShortcutsShown = signal(false);
 const SHORTCUTS: [string, string][] = [
   ["/", "Condition field"],
   ["Ctrl K", "Go to a page, host, rule or saved view"],
-  ["G, then O A L S G R U C", "Overview, Alerts, Live, Silences, Agents, Receivers, Rules, Cluster"],
+  ["G, then O A S G R U C", "Overview, Alerts, Silences, Agents, Receivers, Rules, Cluster"],
   ["J K or arrows", "Next, previous"],
   ["Enter, Esc", "Open, close"],
   ["X, Shift + arrows", "Select several"],
@@ -15,7 +15,7 @@ const SHORTCUTS: [string, string][] = [
   ["L C", "Copy link, copy as JSON"],
   [".", "Show new rows"],
   ["[ ] Z", "Earlier, later, zoom out"],
-  ["Space M", "Live: pause or follow, add a marker"],
+  ["F", "Follow new alerts"],
   ["U", "Switch between UTC and local time"],
 ];
 

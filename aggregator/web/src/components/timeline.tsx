@@ -15,6 +15,7 @@ const LAYERS = [
 
 interface Layer {
   name: string;
+  priorities: readonly string[];
   values: number[];
   total: number;
 }
@@ -28,7 +29,7 @@ export function layersOf(histogram: Histogram): Layer[] {
     const values = Array.from({ length }, (_, step) =>
       series.reduce((sum, [, counts]) => sum + (counts[step] ?? 0), 0),
     );
-    return { name, values, total: values.reduce((sum, value) => sum + value, 0) };
+    return { name, priorities, values, total: values.reduce((sum, value) => sum + value, 0) };
   });
 }
 

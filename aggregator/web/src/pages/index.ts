@@ -5,7 +5,7 @@ import { AgentsPage } from "./agents";
 import { AlertPage, AlertsPage } from "./alerts";
 import { AuditPage } from "./audit";
 import { ClusterPage } from "./cluster";
-import { LivePage } from "./live";
+import { IncidentPage } from "./incident";
 import { OverviewPage } from "./overview";
 import { ReceiversPage } from "./receivers";
 import { RulesPage } from "./rules";
@@ -24,7 +24,6 @@ export interface Page {
 export const PAGES: Page[] = [
   { name: "Overview", path: "/", key: "o", component: OverviewPage, isSearch: true },
   { name: "Alerts", path: "/alerts", key: "a", component: AlertsPage, isSearch: true },
-  { name: "Live", path: "/live", key: "l", component: LivePage, isSearch: true },
   { name: "Silences", path: "/silences", key: "s", component: SilencesPage },
   { name: "Agents", path: "/agents", key: "g", component: AgentsPage },
   { name: "Receivers", path: "/receivers", key: "r", component: ReceiversPage },
@@ -35,6 +34,7 @@ export const PAGES: Page[] = [
 /** Returns the page of a path, and the name under which the header shows it. */
 export function pageOf(path: string): Page | undefined {
   if (path.startsWith("/alerts/")) return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
+  if (path.startsWith("/incidents/")) return { name: "Incident", path, key: "", component: IncidentPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };
   return PAGES.find((page) => page.path === path || (page.path !== "/" && path.startsWith(`${page.path}/`)));

@@ -18,6 +18,7 @@ import {
   takePicture,
   tiercelctl,
   violations,
+  violationsInBothThemes,
 } from "./session";
 
 const HOSTILE = `=1+1<img src=x onerror=alert(1)>{{7*7}}\u202Egnp.exe\u001b[31m`;
@@ -46,22 +47,21 @@ test("ten wrong passwords delay the next login of this user only", async () => {
   }
   await message.getByText(/too many/i).waitFor();
   await logIn(page, "analyst");
-  await page.getByRole("heading", { name: /\d open findings?/ }).waitFor();
+  await page.getByRole("heading", { name: /\d other findings?/ }).waitFor();
 });
 
 test("a finding is investigated, annotated and silenced with less than ten keys", async () => {
-  await page.getByRole("row", { name: /cat \/etc\/shadow/ }).waitFor();
+  await page.getByRole("row", { name: /Sensitive file read/ }).waitFor();
   await page.evaluate(() => Object.assign(globalThis, { isSamePage: true }));
   let keys = 0;
   const press = (key: string) => {
     keys += 1;
     return page.keyboard.press(key);
   };
-  const isSelected = () => page.locator("tr:focus", { hasText: "cat /etc/shadow" }).isVisible();
-  for (let index = 0; index < 3 && !(await isSelected()); index++) {
-    await press("j");
-    await page.locator(`[data-index="${index}"]:focus`).waitFor();
-  }
+  await press("j");
+  await page.locator("tr:focus", { hasText: "Sensitive file read" }).waitFor();
+  await press("Enter");
+  await page.getByRole("listitem").filter({ hasText: "cat /etc/shadow" }).getByRole("link").first().focus();
   await press("Enter");
   const alert = page.getByRole("article");
   await alert.getByRole("heading", { name: /Sensitive file read/ }).waitFor();
@@ -87,7 +87,7 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
   await page.getByRole("article").getByText("Part of an exercise").waitFor();
   const viewer = await openPage(browser, 1);
   await logIn(viewer, "viewer");
-  await viewer.getByRole("heading", { name: /\d open findings?/ }).waitFor();
+  await viewer.getByRole("heading", { name: /\d other findings?/ }).waitFor();
   await viewer.goto(page.url().replace(member(0).url, member(1).url));
   await viewer.getByRole("article").getByText("Part of an exercise").waitFor();
   const shown = async (window: Page) => [
@@ -128,13 +128,12 @@ test("A acknowledges the focused finding although more severe ones have arrived"
   const before = await row.boundingBox();
   const fields = { "proc.name": "unseen" };
   await sendAlerts([{ priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] }]);
-  const unseen = page.getByRole("row", { name: /Nobody has seen this/ });
-  await unseen.waitFor({ timeout: 25_000 });
+  await page.getByRole("button", { name: "1 new, emergency: show" }).waitFor({ timeout: 25_000 });
   expect(await row.boundingBox()).toEqual(before);
-  await page.getByRole("button", { name: "1 more severe below: sort" }).waitFor();
   await page.keyboard.press("a");
-  await row.waitFor({ state: "detached" });
-  expect(await unseen.isVisible()).toBe(true);
+  await page.locator("tbody.acknowledged").getByText("Process traced with ptrace").waitFor();
+  await page.locator("tbody.findings").getByText("Nobody has seen this").waitFor();
+  expect(await page.locator("tbody.acknowledged tr:not(.heading)").count()).toBe(1);
 });
 
 test("a note that cannot be saved is kept", async () => {
@@ -151,11 +150,12 @@ test("a note that cannot be saved is kept", async () => {
   await dialog.waitFor({ state: "detached" });
 });
 
-test("Live shows an alert of the agent without reload", async () => {
+test("Follow shows an alert of the agent without reload, also under the pointer", async () => {
   await page.goto("/live");
-  await page.getByText("Following.").waitFor();
+  await page.getByRole("switch", { name: "Follow", checked: true }).waitFor();
+  await page.getByRole("row").nth(2).hover();
   await runInPod(HOSTILE);
-  await page.getByRole("log").getByRole("link", { name: "Command run in a pod" }).waitFor();
+  await page.getByRole("row", { name: /Command run in a pod/ }).waitFor();
 });
 
 test("text from attackers is shown literally", async () => {
@@ -194,7 +194,7 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   await page.getByText(/^\+.*minerd/).waitFor();
   await page.getByText(SHOWN).waitFor();
   expect(await page.getByRole("button", { name: "Roll back" }).isDisabled()).toBe(true);
-  expect(await violationsInBothThemes("bundle")).toEqual([]);
+  expect(await violationsInBothThemes(page, "bundle")).toEqual([]);
 
   const admin = await openPage(browser);
   await logIn(admin, "operator");
@@ -228,6 +228,33 @@ test("a silence ends at a chosen local time, and links to its last match", async
   await row.getByRole("link", { name: /ago/ }).click();
   await tokyo.getByRole("heading", { name: "Network reconnaissance tool started" }).waitFor();
   await tokyo.context().close();
+});
+
+test("a silence starts in the future, recurs, and is edited", async () => {
+  const day = new Date(Date.now() + 2 * 86_400_000).toISOString().slice(0, 10);
+  const stored = async () => {
+    const silences: { comment: string }[] = await (await page.request.get("/api/v2/silences")).json();
+    return silences.filter(({ comment }) => comment.startsWith("Nightly"));
+  };
+  await page.goto("/silences?new=proc.name+%3D+borg&comment=Nightly");
+  await page.getByLabel(/^Start/).fill(`${day}T02:00`);
+  await page.getByLabel("Recurs").selectOption("1day");
+  await page.getByRole("button", { name: "Create silence" }).click();
+  await page
+    .getByRole("row", { name: /Nightly.*for 2h every 1day/ })
+    .getByRole("button", { name: "Edit" })
+    .click();
+  const [created] = await stored();
+  await page.getByRole("button", { name: "8 h" }).click();
+  expect(await violationsInBothThemes(page, "silence-edit")).toEqual([]);
+  await page.getByRole("button", { name: "Save silence" }).click();
+  await page.getByRole("row", { name: /pending.*Nightly.*for 8h every 1day/ }).waitFor();
+  const changed = {
+    recurrence: { every: "1day", duration: "8h" },
+    updatedAt: expect.anything(),
+    endsAt: expect.anything(),
+  };
+  expect(await stored()).toEqual([{ ...created, ...changed }]);
 });
 
 test("agents have a trend and are exported", async () => {
@@ -267,13 +294,13 @@ async function takePictures(window: Page, name: string): Promise<void> {
   await takePicture(window, `${name}-light`);
 }
 
-const PATHS = ["", "alerts", "live", "silences", "agents", "receivers", "rules", "cluster", "audit", "admin"];
+const PATHS = ["", "alerts", "silences", "agents", "receivers", "rules", "cluster", "audit", "admin"];
 
 test.each(PATHS)("/%s is accessible", async (path) => {
   await page.goto(`/${path}`);
   await page.getByRole("main").waitFor();
   await page.waitForTimeout(500); // sections load one by one
-  expect(await violationsInBothThemes(path || "overview")).toEqual([]);
+  expect(await violationsInBothThemes(page, path || "overview")).toEqual([]);
   await page.setViewportSize(PHONE);
   expect(await violations(page)).toEqual([]);
   await takePicture(page, `${path || "overview"}-phone`);
@@ -287,12 +314,12 @@ test("dialogs are accessible", async () => {
     .first()
     .click();
   await page.getByRole("article").getByText("Notified hook").waitFor();
-  expect(await violationsInBothThemes("alert")).toEqual([]);
+  expect(await violationsInBothThemes(page, "alert")).toEqual([]);
   const dialogs = { r: "resolve", n: "note", "?": "shortcuts", "Control+k": "command-menu" };
   for (const [key, name] of Object.entries(dialogs)) {
     await page.keyboard.press(key);
     await page.getByRole("dialog").waitFor();
-    expect(await violationsInBothThemes(name)).toEqual([]);
+    expect(await violationsInBothThemes(page, name)).toEqual([]);
     await page.keyboard.press("Escape");
   }
 });
@@ -311,41 +338,6 @@ test("a key right after Escape opens its dialog", async () => {
     await page.keyboard.press("Escape");
   }
 });
-
-// A benchmark, which needs an optimized build: `make bench-web`.
-test.runIf(process.env.TIERCEL_BENCH)("Live follows 500 alerts per second", async () => {
-  await page.goto("/live?q=rule+%3D+Flood");
-  await page.getByText("Following.").waitFor();
-  const longTasks = await page.evaluateHandle(() => {
-    const durations: number[] = [];
-    const observer = new PerformanceObserver((list) => durations.push(...list.getEntries().map((it) => it.duration)));
-    observer.observe({ type: "longtask" });
-    return durations;
-  });
-  const startedAt = Date.now();
-  for (let batch = 0; batch < 200; batch++) {
-    const alert = (_: unknown, host: number) => {
-      const fields = { "proc.cmdline": "id" };
-      return { priority: "Notice", rule: "Flood", hostname: `web-${batch}-${host}`, tags: [], fields };
-    };
-    await sendAlerts(Array.from({ length: 50 }, alert));
-    await new Promise((resolve) => setTimeout(resolve, Math.max(0, startedAt + 100 * (batch + 1) - Date.now())));
-  }
-  const rate = Math.round(10_000 / ((Date.now() - startedAt) / 1000));
-  await page.getByRole("log").getByText("web-199-49").first().waitFor();
-  const durations = await longTasks.jsonValue();
-  process.stdout.write(`Live at ${rate} alerts/s: tasks above 50 ms: [${durations}], goal: none above 100 ms\n`);
-});
-
-async function violationsInBothThemes(name: string): Promise<string[]> {
-  const found: string[] = [];
-  for (const colorScheme of ["dark", "light"] as const) {
-    await page.emulateMedia({ colorScheme });
-    found.push(...(await violations(page)));
-    await takePicture(page, `${name}-${colorScheme}`);
-  }
-  return found;
-}
 
 test("the page says whether a silence was created while the leader failed", async () => {
   const { leader } = await (await page.request.get("/api/v1/status")).json();

@@ -120,3 +120,14 @@ export async function violations(page: Page): Promise<string[]> {
     return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ target }) => target.join(" ")).join(", ")}`);
   });
 }
+
+/** The same in the dark and the light theme, with a picture of each. */
+export async function violationsInBothThemes(page: Page, name: string): Promise<string[]> {
+  const found: string[] = [];
+  for (const colorScheme of ["dark", "light"] as const) {
+    await page.emulateMedia({ colorScheme });
+    found.push(...(await violations(page)));
+    await takePicture(page, `${name}-${colorScheme}`);
+  }
+  return found;
+}

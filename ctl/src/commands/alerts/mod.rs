@@ -283,6 +283,7 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Acknowledged { by } => format!("suppressed: finding is acknowledged by {by}"),
         Outcome::Inhibited { by } => format!("inhibited by {by}"),
         Outcome::Silenced { by, author } => format!("silenced by {author}, silence {by}"),
+        Outcome::Expected { by } => format!("resolved as expected by {by}"),
         Outcome::Muted { by } => format!("muted by time interval {by}"),
         Outcome::NoRoute => "no matching route".to_owned(),
     }

@@ -1,6 +1,7 @@
 //! `rules ...`.
 
 mod bundles;
+mod exceptions;
 mod sources;
 
 use std::path::PathBuf;
@@ -22,6 +23,11 @@ pub(crate) enum RulesCommand {
     Show {
         /// Name of the rule.
         name: String,
+    },
+    /// Print the accepted exceptions as a rule file, to be loaded after the rules; or list and decide on proposals.
+    Exceptions {
+        #[command(subcommand)]
+        command: Option<exceptions::ExceptionsCommand>,
     },
     /// Create a key that signs rule bundles, and print its public key.
     Keygen {
@@ -60,6 +66,7 @@ pub(crate) async fn run(connection: &Connection, command: &RulesCommand, output:
     match command {
         RulesCommand::List => list(&client()?, output).await,
         RulesCommand::Show { name } => show(&client()?, name, output).await,
+        RulesCommand::Exceptions { command } => exceptions::run(&client()?, command.as_ref(), output).await,
         RulesCommand::Keygen { file } => bundles::keygen(file, output),
         RulesCommand::Push(arguments) => bundles::push(&client()?, arguments, output).await,
         RulesCommand::Status => bundles::status(&client()?, output).await,

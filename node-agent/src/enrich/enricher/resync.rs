@@ -174,8 +174,9 @@ impl Enricher {
         if !same && self.processes.is_running(id) {
             self.resync.corrections.programs += 1;
             self.processes.update(id, |known| {
-                let Process { key, exited_ancestors, forebears, inherited_tree, .. } = std::mem::take(known);
-                *known = Process { key, exited_ancestors, forebears, inherited_tree, ..process };
+                let Process { key, exited_ancestors, forebears, inherited_tree, service, ssh_client, .. } =
+                    std::mem::take(known);
+                *known = Process { key, exited_ancestors, forebears, inherited_tree, service, ssh_client, ..process };
             });
         }
     }

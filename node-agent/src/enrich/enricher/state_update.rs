@@ -88,6 +88,7 @@ impl Enricher {
                 .as_ref()
                 .map(|open| Arc::new(parameters::descriptors(open, &exec.inherited, &self.sockets)));
             process_attributes::apply_exec(process, exec);
+            process.note_ssh_client();
         });
         if let Some(process) = self.processes.get(id).filter(|process| process.script.is_some()).cloned()
             && let Some(script) = parameters::followed_script(&process, &self.processes.lineage(id), self.host.as_mut())

@@ -59,6 +59,7 @@ pub(crate) enum Encryption {
 
 impl ReceiverConfig for SmtpConfig {
     const KIND: &'static str = "smtp";
+    const IS_FOR_PEOPLE: bool = true;
     const EXAMPLE: &'static str = "smarthost: smtp.example.org:587\nfrom: Tiercel <tiercel@example.org>\nto: [security@example.org]\nauth_username: tiercel\nauth_password_file: /etc/tiercel/secrets/smtp-password";
     type Shared = TlsOptions;
 

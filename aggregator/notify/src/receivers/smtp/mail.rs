@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::message::{Message, Template};
 
 /// Without the number of alerts, which differs between the notifications of a finding.
-pub(super) const DEFAULT_SUBJECT: &str = "{{ priority }}: {{ rule }}{% if hostname %} on {{ hostname }}{% endif %}";
+pub(super) const DEFAULT_SUBJECT: &str = "{{ subject }}";
 
 /// Mail programs show less, and a rule can have a name of any length.
 const SUBJECT_CHARS_MAX: usize = 200;

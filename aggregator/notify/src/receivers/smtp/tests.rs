@@ -252,10 +252,7 @@ fn html_contains_the_message() {
     for (number, notification) in examples::all().iter().enumerate() {
         let message = crate::message::Message::new(notification, LINK);
         let html = notifier.templates.html.render(&message).unwrap();
-        assert!(
-            html.contains(&message.title) && html.contains(message.color) && html.contains("Open alerts"),
-            "{html}"
-        );
+        assert!(html.contains(&message.title) && html.contains(message.color) && html.contains(">Open</a>"), "{html}");
         if let Some(folder) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
             fs::write(Path::new(&folder).join(format!("{number}.html")), html).unwrap();
         }

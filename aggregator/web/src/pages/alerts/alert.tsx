@@ -1,6 +1,5 @@
 /** One alert with everything that is known about it. No tabs: hidden content is not read. */
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
 import { field, priorityClass, stepsOf } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -9,12 +8,13 @@ import type {
   Finding,
   Findings,
   Histogram,
+  IncidentDetails,
   Notes as NotesType,
   RuleDetails,
   ProcessTree as Tree,
 } from "../../api/types";
 import { Fields } from "../../components/fields";
-import { FindingButtons, useFindingKeys } from "../../components/finding-actions";
+import { FindingButtons, subjectOf, useFindingKeys } from "../../components/finding-actions";
 import { Notes } from "../../components/notes";
 import { NotificationHistory } from "../../components/notification-history";
 import { ProcessTree } from "../../components/process-tree";
@@ -24,7 +24,7 @@ import { Strip } from "../../components/strip";
 import { totalsOf } from "../../components/timeline";
 import { age, clock, day, moment, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
-import { findingUrl, href } from "../../url";
+import { findingUrl, href, setParams } from "../../url";
 import "./alert.css";
 
 interface Props {
@@ -47,9 +47,9 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const condition = `fingerprint = ${alert.fingerprint}`;
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
-  const target = { fingerprint: alert.fingerprint, rule: alert.rule, resource: finding?.resource ?? "", latest: alert };
+  const subject = subjectOf([{ ...alert, latest: alert }]);
   const permalink = () => navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
-  useFindingKeys([target]);
+  useFindingKeys(subject);
   useKeys({ l: permalink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
   return (
@@ -68,7 +68,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           {finding && finding.alerts > 1 && `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
         </p>
         <div class="buttons">
-          <FindingButtons finding={target} status={finding?.status ?? null} />
+          <FindingButtons subject={subject} status={finding?.status ?? null} />
           <button type="button" onClick={permalink}>
             Copy link <kbd>L</kbd>
           </button>
@@ -77,6 +77,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           </a>
         </div>
       </header>
+      <PartOfIncident id={alert.incident ?? null} />
       <FindingStatus finding={finding} />
       <ResolvedPath alert={alert} />
       <Description rule={alert.rule} />
@@ -99,6 +100,19 @@ function workload(alert: AlertType): string {
   if (pod) return `${field(alert, "k8s.ns.name")}/${pod}`;
   const container = field(alert, "container.name");
   return container && container !== "host" ? `container ${container}` : "";
+}
+
+function PartOfIncident({ id }: { id: string | null }) {
+  const incident = useData<IncidentDetails>(id && `/v1/incidents/${id}`).value?.incident;
+  if (!incident || incident.id !== id || incident.findings.length < 2) return null;
+  return (
+    <section>
+      <p>
+        Part of the incident <a href={href(`/incidents/${id}`)}>{visible(incident.name)}</a>, with{" "}
+        {plural(incident.findings.length, "finding")}
+      </p>
+    </section>
+  );
 }
 
 function FindingStatus({ finding }: { finding: Finding | null }) {
@@ -169,7 +183,6 @@ function Steps({ alert }: { alert: AlertType }) {
 
 function Processes({ alert }: { alert: AlertType }) {
   const tree = useData<Tree>(`/v1/alerts/${alert.id}/process-tree`);
-  const [isFull, setFull] = useState(false);
   const names = [5, 4, 3, 2].map((level) => field(alert, `proc.aname[${level}]`));
   const chain = [...names, field(alert, "proc.pname"), field(alert, "proc.name")].filter(Boolean);
   if (tree.error?.status === 404 || tree.value?.processes.length === 0) {
@@ -186,13 +199,10 @@ function Processes({ alert }: { alert: AlertType }) {
     <section>
       <h2>
         Process tree <span class="dim">{alerts > 0 && plural(alerts, "alert")}</span>
-        {(tree.value?.processes.length ?? 0) > 12 && (
-          <button type="button" class="link" onClick={() => setFull(!isFull)}>
-            {isFull ? "Collapse" : "Full tree"}
-          </button>
-        )}
       </h2>
-      <Loaded data={tree}>{(value) => <ProcessTree tree={value} isFull={isFull} />}</Loaded>
+      <Loaded data={tree}>
+        {(value) => <ProcessTree tree={value} marked={value.alerted} onOpen={(open) => setParams({ open })} />}
+      </Loaded>
     </section>
   );
 }

@@ -5,7 +5,7 @@ import { useData } from "../../api/data";
 import { type Pages, RECENT_ROWS, usePages } from "../../api/pages";
 import type { Alerts, Alert as AlertType, Finding, Findings, Histogram } from "../../api/types";
 import { Facets } from "../../components/facets";
-import { useFindingKeys } from "../../components/finding-actions";
+import { subjectOf, useFindingKeys } from "../../components/finding-actions";
 import { type Column, List } from "../../components/list";
 import { Menu } from "../../components/menu";
 import { alertsPath, SearchBar, selectRange } from "../../components/search-bar";
@@ -24,6 +24,14 @@ interface Row {
   alert: AlertType | null;
 }
 
+/** An opened alert pauses the list. */
+const isFollowed = () => param("follow") !== "" && param("open") === "";
+const isOldestFirst = () => param("by") === "alert" && param("order") === "oldest";
+
+function toggleFollow() {
+  setParams(param("follow") ? { follow: null } : { follow: "1", order: null, sort: null, to: null, open: null });
+}
+
 export function AlertsPage() {
   return param("by") === "alert" ? <SingleAlerts /> : <FindingsList />;
 }
@@ -32,7 +40,7 @@ function FindingsList() {
   const rowOf = (finding: Finding): Row => ({ id: finding.latest_id, finding, alert: finding.latest });
   const rowsOf = (page: Findings) => page.findings.map(rowOf);
   const sort = param("sort") || "last_seen";
-  const pages = usePages<Row, Findings>(alertsPath("/findings", { sort }), rowsOf, fingerprintOf);
+  const pages = usePages<Row, Findings>(alertsPath("/findings", { sort }), rowsOf, fingerprintOf, isFollowed());
   const total = pages.value && plural(pages.value.total, "finding");
   return <Layout pages={pages} isByFinding total={total ?? ""} keyOf={fingerprintOf} columns={FINDING_COLUMNS} />;
 }
@@ -42,7 +50,12 @@ const idOf = (row: Row) => row.id;
 
 function SingleAlerts() {
   const rowsOf = (page: Alerts) => page.alerts.map((alert): Row => ({ id: alert.id, finding: null, alert }));
-  const pages = usePages<Row, Alerts>(alertsPath("/alerts"), rowsOf, idOf);
+  const pages = usePages<Row, Alerts>(
+    alertsPath("/alerts", { oldest_first: isOldestFirst() }),
+    rowsOf,
+    idOf,
+    isFollowed(),
+  );
   return <Layout pages={pages} isByFinding={false} total="" keyOf={idOf} columns={ALERT_COLUMNS} />;
 }
 
@@ -93,6 +106,7 @@ const FINDING_COLUMNS: Column<Row>[] = [
 const ALERT_COLUMNS: Column<Row>[] = [
   {
     title: "Time",
+    sort: "last_seen",
     width: 100,
     class: "quiet",
     cell: ({ alert }) => alert && <span title={alert.time}>{clock(alert.time) + alert.time.slice(19, 23)}</span>,
@@ -131,15 +145,19 @@ interface LayoutProps {
 
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const [selected, select] = useState(new Set<string>());
-  const histogram = useData<Histogram>(alertsPath("/histogram", { steps: 180 }), 30_000);
+  const histogram = useData<Histogram>(alertsPath("/histogram", { steps: 180 }), isFollowed() ? 5_000 : 30_000);
   const isByTime = !isByFinding || ["", "last_seen"].includes(param("sort"));
   const opened = param("open");
   const openedIndex = pages.rows.findIndex((row) => row.id === opened);
   const openedRow = pages.rows[openedIndex];
   const open = (row: Row) => setParams({ open: row.id }, opened !== "");
   const findings = pages.rows.flatMap((row) => (row.finding && selected.has(keyOf(row)) ? [row.finding] : []));
-  useFindingKeys(findings);
-  useKeys({ Escape: () => (opened ? setParams({ open: null }) : select(new Set())), ".": pages.showNew });
+  useFindingKeys(findings.length > 0 ? subjectOf(findings) : null);
+  useKeys({
+    Escape: () => (opened ? setParams({ open: null }) : select(new Set())),
+    ".": pages.showNew,
+    f: toggleFollow,
+  });
   const alerts =
     histogram.value &&
     Object.values(histogram.value.alerts)
@@ -156,6 +174,9 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
           onClick={() => setParams({ by: isByFinding ? "alert" : null, open: null })}
         >
           {isByFinding ? "Findings" : "All alerts"}
+        </button>
+        <button type="button" role="switch" aria-checked={param("follow") !== ""} onClick={toggleFollow}>
+          Follow <kbd>F</kbd>
         </button>
         <Export />
       </SearchBar>
@@ -197,8 +218,15 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               rowClass={(row) => priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")}
               groupOf={(row) => (isByTime ? day(row.finding?.last_seen ?? row.alert?.time ?? 0) : "")}
               firstGroup={isByTime ? day(Date.now()) : ""}
-              sort={param("sort") || "last_seen"}
-              onSort={(sort) => setParams({ sort: sort === "last_seen" ? null : sort })}
+              sort={(isByFinding && param("sort")) || "last_seen"}
+              isAscending={isOldestFirst()}
+              onSort={(sort) =>
+                setParams(
+                  isByFinding
+                    ? { sort: sort === "last_seen" ? null : sort }
+                    : { order: isOldestFirst() ? null : "oldest", follow: null },
+                )
+              }
               opened={openedRow ? keyOf(openedRow) : ""}
               onOpen={open}
               onEnd={pages.more}
@@ -210,7 +238,7 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
           {pages.rows.length > 0 && !opened && (
             <footer>
               <span>{plural(pages.rows.length, "row")} loaded</span>
-              {pages.isComplete && <span>Nothing older in this time range</span>}
+              {pages.isComplete && <span>Nothing {isOldestFirst() ? "newer" : "older"} in this time range</span>}
             </footer>
           )}
         </div>

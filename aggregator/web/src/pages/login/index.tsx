@@ -43,7 +43,7 @@ export function LoginForm() {
       else if (initial) await request("POST", "/v1/session", { ...initial, new_password: password });
       else await request("POST", "/v1/session", { name, password });
       await loadSession();
-      if (path.value === "/login") navigate("/", true);
+      if (path.value === "/login" || link) navigate(path.value === "/login" ? "/" : path.value, true);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
         setInitial({ name, password });

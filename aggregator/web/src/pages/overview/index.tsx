@@ -1,8 +1,8 @@
-/** Overview: open findings first, then where alerts come from, and whether everything is monitored. */
+/** Overview: what needs a decision first, then where alerts come from, and whether everything is monitored. */
 
 import { type Data, useData } from "../../api/data";
 import type { Facets, Histogram } from "../../api/types";
-import { alertsPath, SearchBar, selectRange } from "../../components/search-bar";
+import { alertsPath, SearchBar, selectRange, TimeRange } from "../../components/search-bar";
 import { Loaded } from "../../components/states";
 import { layersOf, Timeline } from "../../components/timeline";
 import { equals, withTerm } from "../../condition";
@@ -10,31 +10,25 @@ import { count, plural, title, visible } from "../../format";
 import { href, link, param, sharedParams } from "../../url";
 import { Coverage } from "./coverage";
 import { HandoverNotes } from "./handover-notes";
-import { OpenFindings } from "./open-findings";
-import { Outcomes } from "./outcomes";
-import { Tactics } from "./tactics";
+import { Queue } from "./queue";
 import "./overview.css";
 
 export const REFRESH_MS = 15_000;
 
 export function OverviewPage() {
-  const facets = useData<Facets>(alertsPath("/facets", { field: ["rule", "outcome"], top: 10 }), REFRESH_MS);
+  const facets = useData<Facets>(alertsPath("/facets", { field: "rule", top: 8 }), REFRESH_MS);
   return (
     <>
-      <SearchBar />
+      <SearchBar hasRange={false} />
       <div class="split overview">
         <main>
-          <OpenFindings />
+          <Queue />
           <AlertTimeline />
-          <div class="lower">
-            <Tactics />
-            <NoisiestRules facets={facets} />
-          </div>
         </main>
         <aside class="side">
           <Coverage />
-          <Outcomes facets={facets} />
           <HandoverNotes />
+          <NoisiestRules facets={facets} />
         </aside>
       </div>
     </>
@@ -42,8 +36,8 @@ export function OverviewPage() {
 }
 
 /** Link to the alerts that match a further term. */
-export function alertsWith(term: string): string {
-  return href(link("/alerts", { ...sharedParams(), q: withTerm(param("q"), term) }));
+function alertsWith(term: string): string {
+  return href(link("/alerts", { ...sharedParams(), by: "alert", q: withTerm(param("q"), term) }));
 }
 
 function AlertTimeline() {
@@ -64,11 +58,16 @@ function AlertTimeline() {
                 {value.baseline && <span class="dim only-wide">dashed: median for this hour of the day</span>}
                 <span class="legend">
                   {layers.map((layer) => (
-                    <a key={layer.name} class={layer.name} href={alertsWith(equals("priority", layer.name))}>
+                    <a
+                      key={layer.name}
+                      class={layer.name}
+                      href={alertsWith(`priority in (${layer.priorities.join(", ")})`)}
+                    >
                       {layer.name === "informational" ? "Info, debug" : title(layer.name)} {count(layer.total)}
                     </a>
                   ))}
                 </span>
+                <TimeRange />
               </figcaption>
               <Timeline histogram={value} height={84} onSelect={selectRange} />
             </>
@@ -82,10 +81,12 @@ function AlertTimeline() {
 function NoisiestRules({ facets }: { facets: Data<Facets> }) {
   return (
     <section>
-      <h2>Noisiest rules</h2>
+      <h2>
+        Noisiest rules <span class="dim">in the time range of the chart</span>
+      </h2>
       <Loaded data={facets}>
         {({ facets }) => {
-          const rules = facets.find(({ field }) => field === "rule")?.values.slice(0, 8) ?? [];
+          const rules = facets[0]?.values ?? [];
           const most = rules[0]?.alerts ?? 1;
           return (
             <ul class="noisiest">

@@ -1,8 +1,9 @@
 /** One rule: the condition and the description. The page never changes rules, which are files. */
 import { useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
+import { query } from "../../api/client";
 import { useData } from "../../api/data";
-import type { RuleDefinition, RuleDetails as RuleDetailsType } from "../../api/types";
+import type { Facets, RuleDefinition, RuleDetails as RuleDetailsType } from "../../api/types";
 import { RuleText } from "../../components/rule-text";
 import { Loaded } from "../../components/states";
 import { equals, tokenize } from "../../condition";
@@ -52,14 +53,7 @@ function Definition({ rule, definition, isFirst }: Props) {
           <br />
           {visible(file)}:{line}
         </p>
-        {isFirst && (
-          <p>
-            <a href={href(link("/alerts", { q: equals("rule", rule.name), since: "7days" }))}>
-              {plural(rule.alerts, "alert")}
-            </a>{" "}
-            in the last week
-          </p>
-        )}
+        {isFirst && <LastWeek rule={rule.name} />}
       </section>
       <section>
         <h2>
@@ -79,6 +73,18 @@ function Definition({ rule, definition, isFirst }: Props) {
         </section>
       )}
     </>
+  );
+}
+
+function LastWeek({ rule }: { rule: string }) {
+  const q = equals("rule", rule);
+  const counted = useData<Facets>(query("/v1/facets", { condition: q, since: "7days", field: "rule" })).value;
+  if (!counted) return null;
+  return (
+    <p>
+      <a href={href(link("/alerts", { q, by: "alert", since: "7days" }))}>{plural(counted.alerts, "alert")}</a> in the
+      last week
+    </p>
   );
 }
 

@@ -8,6 +8,7 @@ import { count, moment, plural, visible } from "../../format";
 import { href, link, param, path, setParams } from "../../url";
 import { BundleDetails, BundleTable, isInUse } from "./bundles";
 import { RuleDetails } from "./details";
+import { Exceptions } from "./exceptions";
 import "./rules.css";
 
 const REFRESH_MS = 60_000;
@@ -29,6 +30,7 @@ export function RulesPage() {
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
+        <Exceptions />
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
           {(value) => <RuleTable rules={value} classified={classified} selected={selected} mayDiffer={mayDiffer} />}

@@ -1,4 +1,4 @@
-/** When a new silence ends: after one of the usual durations, or at a chosen time. */
+/** When a silence starts and ends, and whether it recurs. */
 import { fromInputTime, toInputTime, zoneName } from "../../format";
 import { param, setParams } from "../../url";
 
@@ -13,26 +13,71 @@ const DURATIONS: [string, number][] = [
 
 const chosenLength = () => Number(param("duration")) || 2 * HOUR;
 
+const chosenStart = () => Date.parse(param("start")) || Date.now();
+
+/** A recurring silence without a chosen end lasts this long, so that it is not forgotten for ever. */
+const RECURRING_MS = 90 * 24 * HOUR;
+
 /** Returns the end. Its milliseconds are the current ones, by which the form finds its silence after a failure. */
 export function chosenEnd(): string {
   const until = Date.parse(param("until"));
-  return new Date(until ? until + (Date.now() % 1000) : Date.now() + chosenLength()).toISOString();
+  const end =
+    until ||
+    Math.max(chosenStart(), param("every") ? Date.now() : 0) + (param("every") ? RECURRING_MS : chosenLength());
+  return new Date(end - (end % 1000) + (Date.now() % 1000)).toISOString();
+}
+
+/** Returns the times as the API takes them. */
+export function chosenTimes() {
+  const recurrence = { every: param("every"), duration: param("period") || `${chosenLength()}ms` };
+  return {
+    startsAt: param("start") || undefined,
+    endsAt: chosenEnd(),
+    recurrence: recurrence.every ? recurrence : undefined,
+  };
 }
 
 export function Duration() {
   const until = Date.parse(param("until"));
-  const setUntil = (time: number) => time && setParams({ until: new Date(time).toISOString(), duration: null }, true);
+  const every = param("every");
+  const setUntil = (time: number) =>
+    time && setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
+  const setStart = (time: number) => setParams({ start: time ? new Date(time).toISOString() : null }, true);
   return (
     <>
+      <div class="schedule">
+        <label class="field">
+          <span>Start ({zoneName()}; empty: now)</span>
+          <input
+            type="datetime-local"
+            max="9999-01-01T00:00"
+            key={`${zoneName()} ${param("id")}`}
+            defaultValue={param("start") && toInputTime(chosenStart())}
+            onChange={(event) => setStart(fromInputTime(event.currentTarget.value))}
+          />
+        </label>
+        <label class="field">
+          <span>Recurs</span>
+          <select
+            value={every}
+            onChange={(event) => setParams({ every: event.currentTarget.value, period: null }, true)}
+          >
+            <option value="">Never</option>
+            <option value="1day">Every 24 h</option>
+            <option value="7days">Every 7 days</option>
+            {!["", "1day", "7days"].includes(every) && <option value={every}>Every {every}</option>}
+          </select>
+        </label>
+      </div>
       <fieldset class="field">
-        <legend>Duration</legend>
+        <legend>Duration{every && ` of each period${param("period") && `: ${param("period")}`}`}</legend>
         <div class="choice">
           {DURATIONS.map(([name, value]) => (
             <button
               key={name}
               type="button"
-              aria-pressed={!until && value === chosenLength()}
-              onClick={() => setParams({ duration: String(value), until: null }, true)}
+              aria-pressed={(every ? !param("period") : !until) && value === chosenLength()}
+              onClick={() => setParams({ duration: String(value), period: null, ...(!every && { until: null }) }, true)}
             >
               {name}
             </button>
@@ -50,7 +95,7 @@ export function Duration() {
             required
             min={toInputTime(Date.now())}
             max="9999-01-01T00:00"
-            key={zoneName()}
+            key={`${zoneName()} ${param("id")}`}
             defaultValue={toInputTime(until)}
             onChange={(event) => setUntil(fromInputTime(event.currentTarget.value))}
           />

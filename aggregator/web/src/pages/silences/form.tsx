@@ -1,4 +1,4 @@
-/** A new silence. The URL contains the form, so that somebody else can submit it. */
+/** A new or changed silence. The URL contains the form, so that somebody else can submit it. */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, changeError, get, query, revision } from "../../api/client";
 import { useData } from "../../api/data";
@@ -6,8 +6,8 @@ import { may, missingPermission } from "../../api/session";
 import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
 import { moment, visible } from "../../format";
-import { param, params, setParams } from "../../url";
-import { chosenEnd, Duration } from "./duration";
+import { navigate, param, params, setParams } from "../../url";
+import { chosenEnd, chosenTimes, Duration } from "./duration";
 import { Preview } from "./preview";
 
 const CHECK_MS = 1000;
@@ -51,8 +51,13 @@ export function SilenceForm() {
   const submit = async () => {
     const all = added.trim() ? [...matchers, added.trim()] : matchers;
     if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
-    const silence = { matchers: all, endsAt: chosenEnd(), comment: param("comment") };
-    const result = await change("create the silence", "POST", `/v2/silences${isBroad ? "?force=true" : ""}`, silence);
+    const silence = { id: param("id") || undefined, matchers: all, ...chosenTimes(), comment: param("comment") };
+    const result = await change(
+      `${silence.id ? "change" : "create"} the silence`,
+      "POST",
+      `/v2/silences${isBroad ? "?force=true" : ""}`,
+      silence,
+    );
     if (!result) {
       setError("Checking whether the silence was created.");
       const isCreated = await exists(silence);
@@ -62,7 +67,7 @@ export function SilenceForm() {
       revision.value++;
     }
     setError("");
-    setParams({ new: null, comment: null, duration: null, until: null });
+    navigate("/silences");
   };
   return (
     <form
@@ -72,7 +77,7 @@ export function SilenceForm() {
         submit();
       }}
     >
-      <h2>New silence</h2>
+      <h2>{param("id") ? "Edit silence" : "New silence"}</h2>
       {denied && (
         <Notice kind="notice">
           <p>
@@ -136,10 +141,10 @@ export function SilenceForm() {
       )}
       <div class="buttons">
         <button type="submit" class="main" disabled={!may("silence") || (isBroad && !confirmed)} title={denied}>
-          Create silence
+          {param("id") ? "Save silence" : "Create silence"}
         </button>
         {matchers.length > 0 && (
-          <button type="button" onClick={() => setParams({ new: null, comment: null })}>
+          <button type="button" onClick={() => navigate("/silences")}>
             Cancel
           </button>
         )}

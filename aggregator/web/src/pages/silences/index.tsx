@@ -79,11 +79,13 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
         ))}
         <p>
           {visible(silence.comment)} <span class="dim">by {visible(silence.createdBy)}</span>
+          {silence.recurrence &&
+            `, for ${silence.recurrence.duration} every ${silence.recurrence.every} from ${weekdayTime(start)}`}
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
       </td>
       <td class="only-wide" title={silence.endsAt}>
-        {describeEnd(state, start, end)}
+        {describeEnd(silence.recurrence && state === "pending" ? "active" : state, start, end)}
       </td>
       <td class="num only-wide">{count(silence.alerts)}</td>
       <td class="quiet only-wide">
@@ -137,23 +139,29 @@ function Actions({ silence }: { silence: Silence }) {
   const matchers = silence.matchers.map(({ text }) => text);
   if (silence.status.state === "expired") {
     return (
-      <button type="button" class="link" onClick={() => setParams({ new: matchers, comment: silence.comment })}>
+      <button
+        type="button"
+        class="link"
+        onClick={() => setParams({ id: null, new: matchers, comment: silence.comment })}
+      >
         Recreate
       </button>
     );
   }
-  const length = Date.parse(silence.endsAt) - Date.parse(silence.startsAt);
-  const endsAt = new Date(Date.parse(silence.endsAt) + length).toISOString();
-  const extended = { id: silence.id, matchers, startsAt: silence.startsAt, endsAt, comment: silence.comment };
+  const { id, comment, startsAt: start, endsAt: until, recurrence } = silence;
+  const edited = {
+    id,
+    new: matchers,
+    comment,
+    start,
+    until,
+    every: recurrence?.every ?? null,
+    period: recurrence?.duration ?? null,
+  };
   return (
     <>
-      <button
-        type="button"
-        class="link"
-        title={`Extend by ${duration(length)}`}
-        onClick={() => change("extend the silence", "POST", "/v2/silences", extended)}
-      >
-        Extend
+      <button type="button" class="link" onClick={() => setParams(edited)}>
+        Edit
       </button>{" "}
       <button
         type="button"

@@ -1,5 +1,7 @@
 //! The API over real TLS, as operators, scripts and browsers use it.
 
+mod day;
+
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -734,7 +736,7 @@ async fn alert_shows_who_was_notified() {
     server.cluster.admit(1);
     let (status, shown) = server.get(&format!("/api/v1/alerts/{}/notifications", testing::alert_id(1))).await;
     assert_eq!(status, StatusCode::OK, "{shown}");
-    assert_eq!(shown["steps"][6], json!({"kind": "route", "decided": true, "by": "audit", "id": null}));
+    assert_eq!(shown["steps"][7], json!({"kind": "route", "decided": true, "by": "audit", "id": null}));
     assert_eq!(
         (&shown["notifications"][0]["receiver"], &shown["notifications"][0]["state"]),
         (&json!("audit"), &json!("pending"))
@@ -1455,7 +1457,7 @@ async fn openapi_document_contains_every_route() {
     assert_eq!(documented, registered);
     // The types of the web UI are generated from this file.
     let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
-    expect_file!["../../web/openapi.json"].assert_eq(&text);
+    expect_file!["../../../web/openapi.json"].assert_eq(&text);
     for name in document["components"]["schemas"].as_object().unwrap().keys() {
         assert!(text.contains(&format!("\"#/components/schemas/{name}\"")), "{name} is not used");
     }
@@ -1487,10 +1489,12 @@ async fn every_operation_and_parameter_is_described() {
                 let schema = reference.map_or(&parameter["schema"], |it| document.pointer(&it[1..]).unwrap());
                 assert!(is_text(&schema["type"]), "{path}: `{name}` needs a single type");
                 for value in schema["enum"].as_array().into_iter().flatten() {
-                    let url = format!("{}{path}?{name}={}", server.url, value.as_str().unwrap());
+                    let filled = path.replace("{id}", &testing::alert_id(7).to_string());
+                    let url = format!("{}{filled}?{name}={}", server.url, value.as_str().unwrap());
                     // Facets require it, and other routes reject it.
                     let url = if path.ends_with("/facets") { format!("{url}&field=rule") } else { url };
-                    assert_eq!(server.operator().get(&url).send().await.unwrap().status(), StatusCode::OK, "{url}");
+                    let expected = if filled == *path { StatusCode::OK } else { StatusCode::NOT_FOUND };
+                    assert_eq!(server.operator().get(&url).send().await.unwrap().status(), expected, "{url}");
                 }
             }
         }

@@ -1,0 +1,417 @@
+//! Generated days in their real time, from the routes to the responses. Seeds are random, and printed on failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use tiercel_detection::search::SearchCondition;
+use tiercel_detection::{LoadOptions, RuleFile};
+use tiercel_loadtest::day::{DayAlert, generate};
+use tiercel_state::{
+    Admission, AlertSink as _, AttemptResult, Batch, Completion, Content, Effect, Item, Notification,
+    NotificationEvent, Origin, Owner, Sender, SenderKind, UnixMillis, codec, rfc3339,
+};
+
+use super::*;
+
+/// A server that has received a day, and has sent everything to a pager.
+struct Day {
+    seed: u64,
+    server: TestServer,
+    alerts: Vec<DayAlert>,
+    notifications: Vec<Notification>,
+    client: Client,
+}
+
+/// The seeds of a test: `TIERCEL_DAYS` (default: 1) from `TIERCEL_DAY_SEED` (default: random).
+fn seeds() -> std::ops::Range<u64> {
+    let variable = |name| std::env::var(name).ok().map(|text: String| text.parse::<u64>().unwrap());
+    let first = variable("TIERCEL_DAY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+    first..first + variable("TIERCEL_DAYS").unwrap_or(1)
+}
+
+impl Day {
+    fn new(seed: u64, count: usize) -> Self {
+        let (server, alerts) = (TestServer::open(0, None), generate(seed, count, NOW.0));
+        let config = SharedConfig::from(Route { incidents: true, ..Route::root("pager".into(), Vec::new()) });
+        let mut state = server.cluster.state.lock().unwrap();
+        state.apply(Command::InitCluster {
+            cluster_id: uuid::Uuid::nil(),
+            format: codec::FORMAT,
+            link_key: LinkKey([0; 32]),
+        });
+        let mut notifications = Vec::new();
+        for (index, DayAlert { alert, is_from_falco, .. }) in (1..).zip(&alerts) {
+            let at = UnixMillis(alert.time.0 / 1_000_000);
+            let kind = if *is_from_falco { SenderKind::HttpInput } else { SenderKind::Agent };
+            let stored = config.route_alert(alert.into(), Sender { kind, name: alert.hostname.clone() }, at).unwrap();
+            let batches = vec![Batch { origin: Origin::Direct, items: vec![Item::Alert(stored)] }];
+            while state.next_due() < at {
+                let at = state.next_due();
+                state.apply(Command::Tick { at });
+                deliver(&mut state, &mut notifications);
+            }
+            let effects =
+                state.apply(Command::Admit(Admission { received_at: at, policy: config.policy, batches })).effects;
+            let records =
+                effects.into_iter().filter_map(|it| if let Effect::Record(record) = it { Some(record) } else { None });
+            server.history.record(index, records.collect());
+            deliver(&mut state, &mut notifications);
+        }
+        state.apply(Command::Tick { at: NOW });
+        deliver(&mut state, &mut notifications);
+        assert!(server.history.flush() && state.imbalance() == 0);
+        drop(state);
+        Self { seed, client: server.operator(), server, alerts, notifications }
+    }
+
+    /// Makes further requests as an analyst with this scope.
+    fn limit_to(&mut self, scope: &str) {
+        let [_, (_, token)] = self.server.secrets_with(Access { role: ClientRole::Analyst, scope: scope.into() });
+        let headers =
+            [(reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap())].into_iter().collect();
+        let tls = ClientTls::anonymous(&self.server.folder.path().join("ca.pem")).unwrap();
+        self.client =
+            Client::builder().tls_backend_preconfigured(tls.web_config()).default_headers(headers).build().unwrap();
+    }
+
+    fn request(&self, method: Method, path: &str, query: &[(&str, &str)]) -> RequestBuilder {
+        let url = reqwest::Url::parse_with_params(&format!("{}/api/v1{path}", self.server.url), query).unwrap();
+        self.client.request(method, url)
+    }
+
+    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Value {
+        let (status, body) = answer(self.request(Method::GET, path, query)).await;
+        assert_eq!(status, StatusCode::OK, "seed {}, {path} {query:?}: {body}", self.seed);
+        body
+    }
+
+    async fn post(&self, path: &str, body: Value) -> (StatusCode, Value) {
+        answer(self.request(Method::POST, path, &[]).json(&body)).await
+    }
+
+    /// Returns all alerts that a search lists.
+    async fn list(&self, query: &[(&str, &str)]) -> Vec<Value> {
+        let (mut alerts, mut cursor) = (Vec::new(), Some(String::new()));
+        while let Some(next) = cursor {
+            let page = self.get("/alerts", &[query, &[("limit", "300"), ("cursor", &next)]].concat()).await;
+            alerts.extend(items(&page["alerts"]).iter().cloned());
+            cursor = page["next_cursor"].as_str().map(str::to_owned);
+        }
+        alerts
+    }
+
+    fn attack(&self, number: usize) -> impl Iterator<Item = &tiercel_alert::Alert> {
+        self.alerts.iter().filter(move |it| it.attack == Some(number)).map(|it| &it.alert)
+    }
+
+    /// Returns the IDs of the incidents in the first three rows of the queue.
+    async fn first_incidents(&self) -> Vec<String> {
+        let queue = self.get("/queue", &[]).await;
+        items(&queue["incidents"]["rows"])[..3].iter().map(|row| text(&row["items"][0]["id"]).to_owned()).collect()
+    }
+}
+
+fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
+    let (at, owner) = (state.now(), Owner { term: 1, node: 1, run: 1 });
+    while let Some(id) = state.due(&"pager".into(), at, 1).pop() {
+        state.apply(Command::Claim { at, owner, valid_ms: 1, ids: vec![id] });
+        notifications.push(state.notification(id).unwrap().unwrap());
+        let result = AttemptResult::Delivered { reference: Some("".into()) };
+        state.apply(Command::Complete { at, owner, completions: vec![Completion { id, attempt: 1, result }] });
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().unwrap()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+#[actix_web::test]
+async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_three_messages() {
+    for seed in seeds() {
+        let day = Day::new(seed, 20_000);
+        let mut reports = Vec::new();
+        for id in day.first_incidents().await {
+            reports.push(day.get(&format!("/incidents/{id}"), &[]).await);
+        }
+        for (attack, origin) in [
+            (0, "Began in php-fpm8.2 (pid"),
+            (1, "as root, in a login of carol from 192.0.2.7."),
+            (2, "Began in sh as app."),
+        ] {
+            let report = reports.iter().find(|it| text(&it["origin"]).contains(origin));
+            let report = report.unwrap_or_else(|| panic!("seed {seed}: attack {attack} is not in {reports:#?}"));
+            let shown = Vec::from_iter(items(&report["timeline"]).iter().map(|it| text(&it["alert"]["output"])));
+            assert_eq!(shown, Vec::from_iter(day.attack(attack).map(|it| &*it.output)), "seed {seed}");
+            let is_of_attack = |it: &tiercel_state::Finding| shown.contains(&&*it.alert.output);
+            let messages = day.notifications.iter().filter(|it| match &it.content {
+                Content::Finding(finding) => it.event == NotificationEvent::Alert && is_of_attack(finding),
+                Content::Group(group) => group.spreads.iter().filter_map(|it| it.example.as_ref()).any(is_of_attack),
+                Content::RateLimitSummary(_) => false,
+            });
+            let messages = messages.count();
+            assert!((1..=3).contains(&messages), "seed {seed}: attack {attack} has {messages} messages");
+        }
+        let queue = day.get("/queue", &[]).await;
+        let backups = items(&queue["incidents"]["rows"])
+            .iter()
+            .filter(|row| text(&row["items"][0]["name"]).ends_with("service cron"));
+        assert!(matches!(&*Vec::from_iter(backups), [row] if row["total"].as_u64() > Some(15)), "seed {seed}");
+    }
+}
+
+#[actix_web::test]
+async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
+    const CONDITIONS: [&str; 8] = [
+        "",
+        "",
+        "hostname glob 'web-*'",
+        "priority <= warning",
+        "proc.aname = sshd",
+        "tactic = persistence",
+        "cat /etc/shadow",
+        "outcome = duplicate",
+    ];
+    const SCOPES: [&str; 4] =
+        ["", "", "hostname in (web-1, web-2, web-3, db-1, db-2, node-1)", "k8s.ns.name in (shop, ci)"];
+    for seed in seeds() {
+        let (mut day, random) = (Day::new(seed, 1_000), &mut StdRng::seed_from_u64(seed));
+        for _ in 0..8 {
+            let (scope, condition) = (SCOPES.choose(random).unwrap(), *CONDITIONS.choose(random).unwrap());
+            day.limit_to(scope);
+            // The ends are times of alerts, where mistakes are likely.
+            let mut ends =
+                [(); 2].map(|()| rfc3339(UnixMillis(day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000)));
+            ends.sort();
+            let search = [("condition", condition), ("since", &*ends[0]), ("until", &*ends[1])];
+            let context = format!("seed {seed}, scope `{scope}`, {search:?}");
+            let alerts = day.list(&search).await;
+            check_lists(&day, &search, &alerts, &context).await;
+            check_charts(&day, &search, &alerts, &context).await;
+            check_incident(&day, random, &context).await;
+        }
+    }
+}
+
+async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+    let oldest_first = day.list(&[search, &[("oldest_first", "true")]].concat()).await;
+    assert!(oldest_first.iter().rev().eq(alerts), "{context}");
+    let all = [search, &[("limit", "1000")]].concat();
+    let findings = day.get("/findings", &all).await;
+    for finding in items(&findings["findings"]) {
+        let own = Vec::from_iter(alerts.iter().filter(|it| it["fingerprint"] == finding["fingerprint"]));
+        let expected =
+            json!([own.len(), own[0]["id"], own[0]["id"], own[0]["received_at"], own[own.len() - 1]["received_at"]]);
+        let shown = json!([
+            finding["alerts"],
+            finding["latest_id"],
+            finding["latest"]["id"],
+            finding["last_seen"],
+            finding["first_seen"]
+        ]);
+        assert_eq!(shown, expected, "{context}");
+        assert!(
+            items(&finding["hostnames"]).iter().all(|name| own.iter().any(|it| it["hostname"] == *name)),
+            "{context}"
+        );
+    }
+    assert_eq!(
+        findings["total"],
+        BTreeSet::from_iter(alerts.iter().map(|it| text(&it["fingerprint"]))).len(),
+        "{context}"
+    );
+    for incident in items(&day.get("/incidents", &all).await["incidents"]) {
+        assert_eq!(
+            incident["alerts"],
+            alerts.iter().filter(|it| it["incident"] == incident["id"]).count(),
+            "{context}"
+        );
+    }
+    for row in items(&day.get("/queue", search).await["findings"]["rows"]) {
+        let is_in_row =
+            |alert: &&Value| items(&row["items"]).iter().any(|it| it["fingerprints"][0] == alert["fingerprint"]);
+        assert_eq!(row["alerts"], alerts.iter().filter(is_in_row).count(), "{context}");
+    }
+}
+
+async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+    let histogram = day.get("/histogram", &[search, &[("steps", "7"), ("baseline", "true")]].concat()).await;
+    let sum = |steps: &Value| items(steps).iter().map(|it| it.as_u64().unwrap()).sum::<u64>();
+    let shown =
+        BTreeMap::from_iter(histogram["alerts"].as_object().unwrap().iter().map(|(name, steps)| (&**name, sum(steps))));
+    let mut listed = BTreeMap::new();
+    alerts.iter().for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
+    assert_eq!(shown, listed, "{context}");
+    let fields = ["rule", "tactic", "priority", "proc.name"].map(|field| ("field", field));
+    for facet in items(&day.get("/facets", &[search, &fields, &[("top", "1")]].concat()).await["facets"]) {
+        for value in items(&facet["values"]) {
+            let term = format!("{} = {}", text(&facet["field"]), value["value"]);
+            let condition =
+                SearchCondition::parse_or_words(search[0].1).map_or(term.clone(), |it| format!("{it} and {term}"));
+            assert_eq!(
+                value["alerts"],
+                day.list(&[("condition", &condition), search[1], search[2]]).await.len(),
+                "{context}, {term}"
+            );
+        }
+    }
+}
+
+async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
+    let incidents = day.get("/incidents", &[("limit", "5")]).await;
+    let Some(id) = items(&incidents["incidents"]).choose(random).map(|it| text(&it["id"])) else { return };
+    let report = day.get(&format!("/incidents/{id}"), &[]).await;
+    let alerts = day
+        .list(&[("condition", &format!("incident = {id}")), ("since", text(&report["incident"]["first_seen"]))])
+        .await;
+    assert_eq!((&report["incident"]["alerts"], &report["missing"]), (&json!(alerts.len()), &Value::Null), "{context}");
+    for entry in items(&report["timeline"]) {
+        assert_eq!(
+            entry["alerts"],
+            alerts.iter().filter(|it| it["fingerprint"] == entry["alert"]["fingerprint"]).count(),
+            "{context}"
+        );
+    }
+    let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
+    assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
+    for artifact in items(&artifacts["artifacts"]) {
+        let alerts = day.list(&[("condition", text(&artifact["condition"]))]).await;
+        let mut hosts = BTreeSet::from_iter(alerts.iter().map(|it| text(&it["hostname"])));
+        hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
+        let listed = json!([alerts.len(), hosts.len(), alerts[alerts.len() - 1]["received_at"]]);
+        assert_eq!(
+            json!([artifact["alerts"], artifact["other_hosts"], artifact["first_seen"]]),
+            listed,
+            "{context}, {artifact}"
+        );
+    }
+}
+
+#[actix_web::test]
+async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
+    let mut day = Day::new(seeds().start, 0);
+    let ids = day.first_incidents().await;
+    day.limit_to("k8s.ns.name = shop");
+    let mut visible = 0;
+    for id in ids {
+        let (shown, _) = answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
+        let (changed, _) = day.post(&format!("/incidents/{id}/status"), json!({"status": "acknowledged"})).await;
+        for part in ["artifacts", "export"] {
+            assert_eq!(
+                day.request(Method::GET, &format!("/incidents/{id}/{part}"), &[]).send().await.unwrap().status(),
+                shown
+            );
+        }
+        assert!(changed == shown && [StatusCode::OK, StatusCode::NOT_FOUND].contains(&shown));
+        visible += usize::from(shown == StatusCode::OK);
+    }
+    let queue = day.get("/queue", &[]).await;
+    assert_eq!(json!([visible, queue["incidents"]["total"], queue["acknowledged"]["total"]]), json!([1, 0, 1]));
+    assert_eq!(queue["acknowledged"]["rows"][0]["items"][0]["name"], "shop/checkout");
+}
+
+/// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and one
+/// with only the program and one further field.
+#[actix_web::test]
+async fn no_proposed_exception_matches_an_attack() {
+    for seed in seeds() {
+        let day = Day::new(seed, 400);
+        let is_attack = |alert: &Value| {
+            day.alerts.iter().any(|it| it.attack.is_some() && *it.alert.output == *text(&alert["output"]))
+        };
+        let alerts = day.list(&[]).await;
+        let attacks = BTreeSet::from_iter(alerts.iter().filter(|it| is_attack(it)).map(|it| text(&it["fingerprint"])));
+        let mut activities: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+        for alert in alerts.iter().filter(|it| !attacks.contains(text(&it["fingerprint"]))) {
+            let key = json!([
+                alert["rule"],
+                alert["output_fields"]["proc.exepath"],
+                alert["output_fields"]["user.loginname"]
+            ]);
+            activities.entry(key.to_string()).or_default().insert(text(&alert["fingerprint"]));
+        }
+        let benign = Vec::from_iter(activities.values().flatten());
+        let resolved = day.post(
+            "/findings/status",
+            json!({"fingerprints": benign, "status": "resolved", "classification": "benign"}),
+        );
+        assert_eq!(resolved.await.0, StatusCode::OK);
+        let mut rejected = 0;
+        for fingerprints in activities.values() {
+            let wide = [
+                "fd.name",
+                "fs.path.written",
+                "container.image.repository",
+                "k8s.ns.name",
+                "proc.cmdline",
+                "proc.pname",
+                "user.loginname",
+            ];
+            for without in [&[][..], &wide] {
+                let (status, body) = day
+                    .post("/exceptions", json!({"fingerprints": fingerprints, "without": without, "reason": "r"}))
+                    .await;
+                assert!(!status.is_server_error(), "seed {seed}: {body}");
+                rejected += usize::from(body.to_string().contains("not resolved as expected"));
+            }
+        }
+        let exceptions = day.get("/exceptions", &[]).await;
+        let exceptions = items(&exceptions["exceptions"]);
+        // Administrators read /etc/shadow and edit files with the same programs as one attacker.
+        assert!(
+            exceptions.len() > activities.len() && rejected > 0,
+            "seed {seed}: {} proposed, {rejected} rejected",
+            exceptions.len()
+        );
+        for exception in exceptions {
+            let condition = SearchCondition::parse(text(&exception["condition"])).unwrap();
+            let hidden = (0..3)
+                .flat_map(|it| day.attack(it))
+                .find(|it| *it.rule == *text(&exception["rule"]) && condition.holds(it));
+            assert_eq!(hidden, None, "seed {seed}: {exception}");
+        }
+    }
+}
+
+#[actix_web::test]
+async fn exception_needs_resolved_findings_and_is_a_rule_file() {
+    let day = Day::new(seeds().start, 0);
+    let findings = day.get("/findings", &[("condition", "proc.name = borg and fd.name = /etc/shadow")]).await;
+    let fingerprints = Vec::from_iter(items(&findings["findings"]).iter().map(|it| &it["fingerprint"]));
+    let (_, one) =
+        day.post("/exceptions/preview", json!({"fingerprints": fingerprints[..1], "without": ["proc.cmdline"]})).await;
+    assert!(
+        text(&one["rejection"]).contains("not resolved as expected") && !items(&one["conflicts"]).is_empty(),
+        "{one}"
+    );
+    let (_, parent) =
+        day.post("/exceptions/preview", json!({"fingerprints": fingerprints, "without": ["proc.exepath"]})).await;
+    assert!(text(&parent["rejection"]).contains("needs the path of the executable"), "{parent}");
+    let proposal = json!({"fingerprints": fingerprints, "reason": "backup\n- rule: x"});
+    assert_eq!(day.post("/exceptions/preview", proposal.clone()).await.1["rejection"], Value::Null);
+    assert_eq!(day.post("/exceptions", proposal.clone()).await.0, StatusCode::CONFLICT);
+    let resolve =
+        |classification| json!({"fingerprints": fingerprints, "status": "resolved", "classification": classification});
+    day.post("/findings/status", resolve("benign")).await;
+    let (_, exception) = day.post("/exceptions", proposal).await;
+    assert_eq!(
+        exception["condition"],
+        r#"proc.exepath = "/usr/bin/borg" and fd.name = "/etc/shadow" and proc.pname = "sh" and user.name = "root""#
+    );
+    let accept = format!("/exceptions/{}/accept", text(&exception["id"]));
+    day.post("/findings/status", resolve("true_positive")).await;
+    assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::CONFLICT);
+    day.post("/findings/status", resolve("benign")).await;
+    assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::OK);
+
+    let rule =
+        format!("- {{rule: {}, desc: d, condition: evt.type = openat, output: o, priority: INFO}}", exception["rule"]);
+    let files = [rule, text(&exception["text"]).to_owned()].map(|text| RuleFile { name: "rules.yaml".into(), text });
+    let (rules, _) = tiercel_detection::RuleSet::load(&files, &LoadOptions::default());
+    assert!(format!("{:?}", rules.rules()).contains("/usr/bin/borg") && rules.rules().len() == 1);
+}

@@ -1,0 +1,114 @@
+//! The programs, files and addresses of an incident, and where else the history has them.
+
+use std::collections::BTreeMap;
+
+use tiercel_alert::Alert;
+use tiercel_detection::search::{SearchCondition, quote};
+use tiercel_history::{Filter, Query};
+use tiercel_rest as rest;
+use tiercel_state::rfc3339;
+
+use super::report::Report;
+use crate::resources::search;
+use crate::{Api, ApiError};
+
+/// The fields that name artifacts.
+const FIELDS: [&str; 6] = ["proc.exepath", "proc.script", "fd.name", "fs.path.written", "fs.path.removed", "fd.sip"];
+
+/// Limit for the artifacts of each kind.
+const KIND_MAX: usize = 20;
+/// Longer values are left out: a condition has a limit.
+const VALUE_BYTES_MAX: usize = 512;
+const HOSTNAMES_MAX: usize = 3;
+
+/// What has appeared on its hosts this long before an incident is still new: its first steps may have been no warnings.
+const NEW_MS: u64 = 3_600_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Program,
+    File,
+    Address,
+}
+
+/// Returns what the value of one of [`FIELDS`] names.
+fn artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
+    match field {
+        "proc.exepath" | "proc.script" => Some((Kind::Program, value)).filter(|_| value.starts_with('/')),
+        _ if value.starts_with('/') => Some((Kind::File, value)),
+        "fd.sip" => Some((Kind::Address, value)).filter(|_| value.parse::<std::net::IpAddr>().is_ok()),
+        "fd.name" => value
+            .rsplit_once("->")
+            .filter(|(_, server)| server.contains(':'))
+            .map(|(_, server)| (Kind::Address, server)),
+        _ => None,
+    }
+}
+
+/// Returns the condition for the alerts that name an artifact.
+fn condition(kind: Kind, value: &str) -> String {
+    let any = |fields: &[&str]| {
+        fields.iter().map(|field| format!("{field} = {}", quote(value))).collect::<Vec<_>>().join(" or ")
+    };
+    match kind {
+        Kind::Program => any(&FIELDS[..2]),
+        Kind::File => any(&FIELDS[2..5]),
+        Kind::Address if value.parse::<std::net::IpAddr>().is_ok() => any(&["fd.sip"]),
+        Kind::Address => format!("fd.name endswith {}", quote(&format!("->{value}"))),
+    }
+}
+
+fn of_alert(alert: &Alert) -> impl Iterator<Item = (Kind, &str, bool)> {
+    FIELDS.into_iter().filter_map(|field| {
+        let (kind, value) = artifact(field, alert.text(field).filter(|value| value.len() <= VALUE_BYTES_MAX)?)?;
+        Some((kind, value, field.starts_with("fs.path")))
+    })
+}
+
+pub(super) async fn find(api: &Api, mut filter: Filter, report: &Report) -> Result<rest::Artifacts, ApiError> {
+    let mut named: Vec<(Kind, String, bool)> = Vec::new();
+    for (kind, value, is_written) in report.entries.iter().flat_map(|entry| of_alert(&entry.alert)) {
+        let has_room = named.iter().filter(|(known, ..)| *known == kind).count() < KIND_MAX;
+        match named.iter_mut().find(|known| known.0 == kind && known.1 == value) {
+            Some(known) => known.2 |= is_written,
+            None => named.extend(has_room.then(|| (kind, value.to_owned(), is_written))),
+        }
+    }
+    if named.is_empty() {
+        return Ok(rest::Artifacts { complete: true, ..rest::Artifacts::default() });
+    }
+    named.sort_by_key(|(kind, ..)| *kind);
+    let conditions: Vec<String> = named.iter().map(|(kind, value, _)| condition(*kind, value)).collect();
+    if api.backend.is_remote() {
+        // Otherwise the database would send the values of all alerts. A condition that is too long only makes it slower.
+        filter.conditions.extend(SearchCondition::parse(&conditions.join(" or ")).ok());
+    }
+    let wanted = named.clone();
+    let counted = search::run(api, Query { filter, ..Query::default() }, move |history, query| {
+        let numbers: BTreeMap<_, _> =
+            wanted.iter().enumerate().map(|(number, (kind, value, _))| ((*kind, &**value), number)).collect();
+        history.occurrences(query, &FIELDS, &|field, value| numbers.get(&artifact(field, value)?).copied())
+    });
+    let (mut counted, complete) = counted.await?;
+    let describe = |(number, ((kind, value, written), condition)): (usize, ((Kind, String, bool), String))| {
+        let mut found = counted.remove(&number)?;
+        let [first_at, _] = found.times?;
+        found.hostnames.retain(|name| report.record.places.iter().all(|(hostname, _)| **hostname != **name));
+        let margin_ms = if found.hostnames.is_empty() { NEW_MS } else { 0 };
+        Some(rest::Artifact {
+            kind: format!("{kind:?}").to_lowercase(),
+            value,
+            written,
+            condition,
+            alerts: found.alerts,
+            first_seen: rfc3339(first_at),
+            new: complete && first_at.plus_ms(margin_ms) >= report.record.first_at,
+            other_hosts: found.hostnames.len(),
+            other_hostnames: found.hostnames.into_iter().take(HOSTNAMES_MAX).collect(),
+        })
+    };
+    Ok(rest::Artifacts {
+        artifacts: named.into_iter().zip(conditions).enumerate().filter_map(describe).collect(),
+        complete,
+    })
+}

@@ -1,0 +1,136 @@
+//! `/api/v1/incidents`: the findings of one attack, as a list and as a report.
+
+mod artifacts;
+mod markdown;
+mod report;
+
+use std::sync::Arc;
+
+use actix_web::web;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_proto::AlertId;
+use tiercel_rest as rest;
+use tiercel_state::{INCIDENTS_FORMAT, Incident, NewStatus, UserAction};
+
+use self::markdown::Markdown;
+use self::report::Report;
+use crate::auth::Sender;
+use crate::resources::audit::apply_user_action;
+use crate::resources::findings::{UNTIL_RESOLVED_MS, new_status, parse_status, unresolved};
+use crate::resources::incidents::{self, describe};
+use crate::server::consistency::Consistency;
+use crate::server::query;
+use crate::{Api, ApiError};
+
+/// Parameters in addition to those of a search.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    /// Only incidents with this status.
+    #[schemars(extend("enum" = ["open", "acknowledged", "silenced", "resolved"]))]
+    status: Option<String>,
+    /// `next_cursor` of the previous page.
+    cursor: Option<String>,
+}
+
+/// Lists incidents. Parameters of a search select those with a matching alert, and the alerts that are counted.
+pub(crate) async fn list(
+    api: web::Data<Api>,
+    principal: Sender,
+    pairs: web::Query<Vec<(String, String)>>,
+    own: web::Query<ListQuery>,
+    consistency: web::Query<Consistency>,
+) -> Result<web::Json<rest::Incidents>, ApiError> {
+    consistency.wait(&api).await?;
+    let status = own.status.as_deref().filter(|text| !text.is_empty()).map(parse_status).transpose()?;
+    let (skipped, now) = (query::parse_offset(own.cursor.as_deref())?, api.view.now());
+    let query = query::parse_page(pairs.into_inner(), &["status", "cursor", "consistency"], now, principal.scope()?)?;
+    let (mut found, complete) = incidents::within(&api, &query).await?;
+    let (mut incidents, mut format) = (Vec::new(), 0);
+    api.view.read(&mut |state| {
+        found.retain(|it| status.is_none_or(|status| state.status_of_incident(&it.findings, now) == status));
+        incidents.extend(found.iter().skip(skipped).take(query.limit).map(|it| describe(state, it, now)));
+        format = state.format();
+    });
+    // An empty list would say that nothing has happened.
+    if (1..INCIDENTS_FORMAT).contains(&format) {
+        let message = format!("the cluster has format {format}, which has no incidents");
+        return Err(ApiError::Rejected { message, hint: "run `tiercelctl cluster finalize-upgrade`".to_owned() });
+    }
+    let end = skipped.saturating_add(incidents.len());
+    let next_cursor = (end < found.len()).then(|| end.to_string());
+    Ok(web::Json(rest::Incidents { incidents, total: found.len(), next_cursor, complete }))
+}
+
+/// Shows an incident with its timeline and its processes. The ID of a running record with one finding is accepted too.
+pub(crate) async fn show(
+    api: web::Data<Api>,
+    principal: Sender,
+    id: web::Path<String>,
+    consistency: web::Query<Consistency>,
+) -> Result<web::Json<rest::IncidentDetails>, ApiError> {
+    consistency.wait(&api).await?;
+    let report = Report::read(&api, &principal, &id).await?;
+    Ok(web::Json(report.details(&api, &principal).await?))
+}
+
+/// Says for each program, file and address of an incident whether it is new, and where else it occurs.
+pub(crate) async fn list_artifacts(
+    api: web::Data<Api>,
+    principal: Sender,
+    id: web::Path<String>,
+    consistency: web::Query<Consistency>,
+) -> Result<web::Json<rest::Artifacts>, ApiError> {
+    consistency.wait(&api).await?;
+    let report = Report::read(&api, &principal, &id).await?;
+    Ok(web::Json(artifacts::find(&api, principal.filter()?, &report).await?))
+}
+
+/// Exports an incident as Markdown, for a ticket.
+pub(crate) async fn export(
+    api: web::Data<Api>,
+    principal: Sender,
+    id: web::Path<String>,
+    consistency: web::Query<Consistency>,
+) -> Result<Markdown, ApiError> {
+    consistency.wait(&api).await?;
+    let report = Report::read(&api, &principal, &id).await?;
+    let artifacts = artifacts::find(&api, principal.filter()?, &report).await?;
+    Ok(Markdown::of(&report.details(&api, &principal).await?, &artifacts))
+}
+
+/// Acknowledges, resolves or reopens the present findings of an incident.
+pub(crate) async fn set_status(
+    api: web::Data<Api>,
+    principal: Sender,
+    id: web::Path<String>,
+    posted: web::Json<rest::IncidentStatus>,
+) -> Result<web::Json<rest::Empty>, ApiError> {
+    let rest::IncidentStatus { status, classification, note } = posted.into_inner();
+    let new_status = new_status(&status, classification, note, UNTIL_RESOLVED_MS)?;
+    api.operations.catch_up().await?;
+    let mut fingerprints = incidents::fingerprints(&api, &*find(&api, &id)?, principal.filter()?).await?;
+    if fingerprints.is_empty() {
+        return Err(not_found(&id));
+    }
+    if new_status != NewStatus::Open {
+        fingerprints = unresolved(&api, fingerprints);
+    }
+    if fingerprints.is_empty() {
+        let hint = "reopen it first: `tiercelctl incidents reopen`".to_owned();
+        return Err(ApiError::Rejected { message: "the incident is already resolved".to_owned(), hint });
+    }
+    apply_user_action(&api, &principal, UserAction::SetStatus { fingerprints, status: new_status }).await?;
+    tracing::info!(status, incident = id.as_str(), author = %principal.author, "status of incident changed");
+    Ok(web::Json(rest::Empty {}))
+}
+
+fn find(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
+    let invalid = |error| ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs");
+    incidents::record(api, id.parse::<AlertId>().map_err(invalid)?).ok_or_else(|| not_found(id))
+}
+
+fn not_found(id: &str) -> ApiError {
+    let hint = "an incident needs two findings, and is kept for 30 days; GET /api/v1/alerts/ID shows its first alert";
+    ApiError::NotFound { message: format!("no incident {id}"), hint }
+}

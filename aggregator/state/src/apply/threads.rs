@@ -1,0 +1,166 @@
+//! Threads: one conversation with a receiver about an incident.
+//!
+//! A thread begins with an ordinary message about one finding, its *root*. Further findings are collected in a group, whose
+//! notifications are replies. A more severe finding begins another thread, because a reply wakes nobody.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha1::Digest as _;
+use tiercel_alert::{Priority, Text};
+use tiercel_proto::AlertId;
+
+use crate::collections::expiring::Expiring;
+use crate::delivery::outbox::{PendingContent, Row};
+use crate::routing::route::hash;
+use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
+use crate::{Decision, Grouping, IncidentThread, State, StoredAlert};
+
+/// Delay of the first reply: most attacks are scripts that take a few seconds.
+const WAIT_MS: u64 = 30_000;
+/// Minimum time between replies: the default of `group_interval`.
+const INTERVAL_MS: u64 = 300_000;
+/// Time until a reply may contain the same finding again: the default of `repeat_interval`.
+const REPEAT_MS: u64 = 4 * 3_600_000;
+
+/// How long a thread is kept: as long as an incident.
+const KEPT_MS: u64 = 30 * 24 * 3_600_000;
+/// Limit for threads, as for the messages of their roots. Beyond it the oldest one is evicted, and gets no more replies.
+const THREADS_MAX: usize = 10_000;
+/// Limit for the findings in the replies of a thread. Further ones do not keep it open.
+const REPLIES_MAX: usize = 128;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Threads {
+    /// By the key of root and receiver.
+    by_root: Expiring<u128, Thread>,
+    /// The threads that get replies, by the key of record and receiver, which is also that of their group.
+    latest: Expiring<u128, Latest>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Thread {
+    root: u128,
+    receiver: Text,
+    incident: AlertId,
+    /// The findings of its delivered replies.
+    replies: BTreeSet<u128>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Latest {
+    root: u128,
+    incident: AlertId,
+    priority: Priority,
+}
+
+fn root_key(root: u128, receiver: &str) -> u128 {
+    hash(root, |hasher| hasher.update(receiver))
+}
+
+fn group_key(incident: AlertId, receiver: &str) -> u128 {
+    hash(0, |hasher| hasher.update(format!("{incident} {receiver}")))
+}
+
+impl State {
+    /// Returns the group of replies if the receiver has a thread that the alert continues.
+    pub(super) fn reply_group(
+        &mut self,
+        receiver: &Text,
+        alert: &StoredAlert,
+        record: Option<&Membership>,
+    ) -> Option<Arc<Grouping>> {
+        let record = record.filter(|record| record.labels.receivers.contains(receiver))?;
+        let key = group_key(record.id, receiver);
+        let latest = *self.threads.latest.get(key, self.now)?;
+        let is_closed = matches!(self.decision(latest.root), Some(Decision::Resolved(_)));
+        // That updates the message, as without a thread.
+        let repeats_root = latest.root == alert.fingerprint && !record.is_new_place;
+        if alert.priority < latest.priority || is_closed || repeats_root {
+            return None;
+        }
+        if record.is_new_place {
+            self.groups.unmark_notified(key, alert.fingerprint);
+        }
+        let labels = vec![("incident".into(), record.id.to_string().into())];
+        Some(Arc::new(Grouping {
+            key,
+            labels,
+            wait_ms: WAIT_MS,
+            interval_ms: INTERVAL_MS,
+            repeat_interval_ms: REPEAT_MS,
+        }))
+    }
+
+    /// Makes the notification about this finding the one that gets the replies.
+    pub(super) fn begin_thread(&mut self, receiver: &Text, alert: &StoredAlert, record: Option<&Membership>) {
+        let Some(record) = record.filter(|record| record.labels.receivers.contains(receiver)) else { return };
+        let (root, incident, now) = (alert.fingerprint, record.id, self.now);
+        let Threads { by_root, latest } = &mut self.threads;
+        // For a pager, the root is the key of the incident, so earlier replies still belong to it.
+        let replies = by_root.remove(root_key(root, receiver)).map(|thread| thread.replies).unwrap_or_default();
+        let thread = Thread { root, receiver: receiver.clone(), incident, replies };
+        self.counters.messages_evicted +=
+            by_root.insert(root_key(root, receiver), now.plus_ms(KEPT_MS), thread, THREADS_MAX);
+        let key = group_key(incident, receiver);
+        let earlier = latest.get(key, now).filter(|earlier| earlier.root == root);
+        let priority = earlier.map_or(alert.priority, |earlier| earlier.priority.min(alert.priority));
+        // The last reply can wait for its receiver as long as the record has run.
+        latest.insert(key, now.plus_ms(2 * LENGTH_MS_MAX), Latest { root, incident, priority }, THREADS_MAX);
+    }
+
+    /// Ends the thread of a notification that was cancelled or has failed: replies would have no message to belong to.
+    pub(super) fn end_thread(&mut self, row: &Row) {
+        let PendingContent::Finding(finding) = &row.content else { return };
+        let root = finding.alert.fingerprint;
+        let Some(thread) = self.thread(root, &row.receiver) else { return };
+        let key = group_key(thread.incident, &row.receiver);
+        if self.threads.latest.get(key, self.now).is_some_and(|latest| latest.root == root) {
+            self.threads.latest.remove(key);
+        }
+    }
+
+    /// Describes the thread that a notification begins, updates or replies to.
+    pub(super) fn thread_of(&self, row: &Row) -> Option<IncidentThread> {
+        let (root, id, is_reply) = match &row.content {
+            PendingContent::Group(group) => {
+                self.threads.latest.get(group.key, self.now).map(|it| (it.root, it.incident, true))?
+            }
+            PendingContent::Finding(finding) | PendingContent::Update(finding) => {
+                self.thread(finding.alert.fingerprint, &row.receiver).map(|it| (it.root, it.incident, false))?
+            }
+            PendingContent::RateLimitSummary(_) | PendingContent::GroupUpdate(_) => return None,
+        };
+        Some(IncidentThread { root, is_reply, record: Arc::clone(self.incidents.get(id)?) })
+    }
+
+    /// Adds the findings of a delivered reply to its thread.
+    pub(super) fn add_replies(&mut self, root: u128, row: &Row) {
+        let thread = self.threads.by_root.get_mut(root_key(root, &row.receiver), self.now);
+        if let (Some(Thread { replies, .. }), PendingContent::Group(group)) = (thread, &row.content) {
+            let new = Vec::from_iter(group.fingerprints().filter(|it| *it != root && !replies.contains(it)));
+            replies.extend(new.into_iter().take(REPLIES_MAX.saturating_sub(replies.len())));
+        }
+    }
+
+    /// Returns the findings in the replies to a message.
+    pub fn replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
+        self.thread(root, receiver).into_iter().flat_map(|thread| thread.replies.iter().copied())
+    }
+
+    /// Returns root and receiver of the threads with a reply about the finding.
+    pub(super) fn threads_with(&self, fingerprint: u128) -> Vec<(u128, Text)> {
+        let threads = self.threads.by_root.iter().filter(|(_, _, thread)| thread.replies.contains(&fingerprint));
+        threads.map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
+    }
+
+    pub(super) fn expire_threads(&mut self) {
+        self.threads.by_root.expire(self.now);
+        self.threads.latest.expire(self.now);
+    }
+
+    fn thread(&self, root: u128, receiver: &str) -> Option<&Thread> {
+        self.threads.by_root.get(root_key(root, receiver), self.now)
+    }
+}

@@ -1,0 +1,324 @@
+//! Incidents and their threads, as a receiver sees them.
+
+use expect_test::expect;
+
+use super::*;
+use crate::triage::incidents::LENGTH_MS_MAX;
+
+fn new_state() -> State {
+    let mut state = State::default();
+    state.apply(Command::InitCluster { cluster_id: uuid::Uuid::nil(), format: FORMAT, link_key: LinkKey([0; 32]) });
+    state
+}
+
+/// Runs a script as [`super::check`] does, and delivers all notifications after each line, unless it ends with `!`. Each
+/// command is encoded, and the state is restored from a snapshot, as after a change of the leader. `incidents` prints them.
+#[track_caller]
+fn check(script: &str, expected: Expect) {
+    let (mut state, mut output) = (new_state(), String::new());
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let words: Vec<_> = line.trim_end_matches('!').split_whitespace().collect();
+        let at = UnixMillis(words[0].trim_end_matches('s').parse::<u64>().unwrap() * 1000);
+        if words[1] == "incidents" {
+            for it in state.incidents() {
+                let status = state.status_of_incident(&it.findings, at).name();
+                writeln!(
+                    output,
+                    "{} incident {}: {status}, {} findings, {} alerts",
+                    words[0],
+                    it.name,
+                    it.findings.len(),
+                    it.alerts
+                )
+                .unwrap();
+            }
+            continue;
+        }
+        state.apply(
+            Command::from_format(FORMAT, &command(at, words[1], &words[2..]).to_format(FORMAT).unwrap()).unwrap(),
+        );
+        state = restored(&state);
+        let next =
+            |state: &State| state.notifications().find(|it| it.state == NotificationState::Pending).map(|it| it.id);
+        while let Some(id) = next(&state).filter(|_| !line.ends_with('!')) {
+            state.apply(command(at, "claim", &[&id.to_string()]));
+            writeln!(output, "{} {}", words[0], describe(&state.notification(id).unwrap().unwrap())).unwrap();
+            state.apply(command(at, "sent", &[&format!("{id}/1"), &format!("m{id}")]));
+        }
+        assert_eq!(state.imbalance(), 0, "after `{line}`");
+    }
+    expected.assert_eq(&output);
+}
+
+fn describe(notification: &Notification) -> String {
+    let rules = match &notification.content {
+        Content::Finding(finding) => format!("{} on {}", finding.alert.rule, finding.resource),
+        Content::Group(group) => Vec::from_iter(group.spreads.iter().map(|it| &*it.rule)).join(" "),
+        Content::RateLimitSummary(summary) => format!("summary {:?}", summary.examples),
+    };
+    let kind = match (&notification.event, &notification.incident) {
+        (NotificationEvent::Alert, Some(IncidentThread { is_reply: true, root, .. })) => {
+            let root = String::from_utf8_lossy(&root.to_be_bytes()).trim_start_matches('\0').to_owned();
+            format!("reply to {root} ({})", notification.thread.as_deref().unwrap_or("no message"))
+        }
+        (NotificationEvent::Alert, _) if notification.reference.is_none() => "message".to_owned(),
+        (event, _) => format!("update {}", format!("{event:?}").split(' ').next().unwrap()),
+    };
+    format!("{}: {kind}: {rules}", notification.receiver)
+}
+
+/// The alerts `RULE...` of one scope for the pager.
+fn session(scope: &str, rules: &str) -> String {
+    Vec::from_iter(rules.split(' ').map(|rule| format!("{scope}/{rule}@pager"))).join(" ")
+}
+
+#[test]
+fn shell_session_is_one_thread_and_a_second_login_is_another_incident() {
+    let all = "a b c d e f g h i j k l m n";
+    check(
+        &format!(
+            "0s direct {}
+            29s tick
+            30s tick
+            40s direct ssh/o^@pager
+            50s direct {}
+            90s tick
+            90s incidents",
+            session("ssh", all),
+            session("ssh2", all)
+        ),
+        expect![[r#"
+            0s pager: message: a on web-1
+            30s pager: reply to a (m1): b c d e f g h i j k l m n
+            40s pager: message: o^ on web-1
+            90s incident ssh: open, 15 findings, 15 alerts
+            90s incident ssh2: open, 14 findings, 14 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn programs_get_each_finding_and_replies_come_every_five_minutes() {
+    check(
+        "0s direct s/a@pager,hook s/b@pager,hook
+        30s tick
+        40s direct s/c^@pager,hook s/d@pager,hook
+        329s tick
+        330s tick
+        400s direct s/b@pager
+        700s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            0s hook: message: a on web-1
+            0s hook: message: b on web-1
+            30s pager: reply to a (m1): b on web-1
+            40s pager: message: c^ on web-1
+            40s hook: message: c^ on web-1
+            40s hook: message: d on web-1
+            330s pager: reply to c (m5): d on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn rollout_is_grouped_by_rule_and_begins_no_thread_on_each_host() {
+    let host = |name: &str| session(name, &format!("a+{name} b+{name}"));
+    check(
+        &format!("0s direct {} {} {} {}\n30s tick", host("h1"), host("h2"), host("h3"), host("h4")),
+        expect![[r#"
+            0s pager: message: a+h1 on h1
+            30s pager: message: a
+            30s pager: message: b
+            30s pager: reply to a+h1 (m1): b+h1 on h1
+        "#]],
+    );
+}
+
+#[test]
+fn message_is_resolved_with_the_last_of_its_findings() {
+    check(
+        "0s direct s/a@pager s/b@pager s/n_@pager
+        30s tick
+        40s resolve a benign
+        50s acknowledge b 600
+        50s incidents
+        60s resolve b true_positive
+        60s incidents
+        70s direct s/a@pager
+        80s direct s/b@pager
+        80s incidents",
+        expect![[r#"
+            0s pager: message: a on web-1
+            30s pager: reply to a (m1): b n
+            40s pager: update Open: a on web-1
+            50s pager: update Acknowledged: a on web-1
+            50s incident s: acknowledged, 3 findings, 3 alerts
+            60s pager: update Resolved: a on web-1
+            60s incident s: resolved, 3 findings, 3 alerts
+            80s pager: message: b on web-1
+            80s incident s: open, 3 findings, 5 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn reply_that_follows_the_resolution_does_not_leave_the_pager_open() {
+    check(
+        "0s direct s/a@pager s/b@pager
+        10s resolve a true_positive
+        10s resolve b true_positive
+        30s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            10s pager: update Resolved: a on web-1
+            30s pager: reply to a (m2): b on web-1
+            30s pager: update Resolved: a on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn new_finding_opens_an_acknowledged_incident_and_a_repetition_does_not() {
+    check(
+        "0s direct s/a@none s/b@none
+        10s acknowledge a 600
+        10s acknowledge b 600
+        20s direct s/a@pager
+        20s incidents
+        30s direct s/n_@none
+        30s incidents",
+        expect![[r#"
+            20s incident s: acknowledged, 2 findings, 3 alerts
+            30s incident s: open, 3 findings, 4 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn expected_finding_is_not_notified_and_makes_no_incident_until_it_gets_more_severe() {
+    let often = ["s/a@pager"; 50].join(" ");
+    check(
+        &format!(
+            "0s direct a@none
+            1s resolve a benign
+            900s direct {often} s/b@none
+            900s incidents
+            901s direct s/a^@pager
+            901s incidents"
+        ),
+        expect![[r#"
+            901s pager: message: a^ on web-1
+            901s incident s: open, 2 findings, 2 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn silenced_alerts_and_notices_alone_make_no_incident() {
+    check(
+        "0s silence 1 0 99 rule=b
+        0s direct s/a@none s/b@none t/c_@none t/d_@none
+        1s incidents
+        2s direct t/e@none
+        2s incidents",
+        expect![[r#"
+            2s incident t: open, 3 findings, 3 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn findings_of_a_cancelled_message_do_not_become_its_replies() {
+    check(
+        "0s direct s/a@pager !
+        1s silence 1 0 99 rule=a
+        2s direct s/b@pager",
+        expect![[r#"
+            2s pager: message: b on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn attack_that_reaches_another_host_of_a_workload_is_a_reply() {
+    check(
+        "0s direct s/a@pager
+        5s direct s/a+=web-2@pager s/a+=web-2@pager
+        35s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            35s pager: reply to a (m1): a+=web-2 on web-2 on web-2
+        "#]],
+    );
+}
+
+#[test]
+fn summary_of_a_rate_limit_names_commands() {
+    check(
+        "0s direct x-1 x-2 x-3 x-4 x-5 !\n60s tick",
+        expect![[r#"
+            60s hook: message: x-1 on web-1
+            60s hook: message: x-2 on web-1
+            60s hook: message: x-3 on web-1
+            60s hook: message: summary ["x-4", "x-5"]
+        "#]],
+    );
+}
+
+#[test]
+fn record_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
+    let mut state = new_state();
+    let mut add = |at: u64| {
+        state.apply(command(UnixMillis(at), "direct", &["s/a@none", "s/b@none"]));
+        state.incidents().count()
+    };
+    assert_eq!([0, 3_599_999, 7_199_999].map(&mut add), [1, 1, 2]);
+    let hourly = (1..48).map(|step| add(7_199_999 + step * 1_800_000)).max();
+    assert_eq!((hourly, add(7_199_999 + LENGTH_MS_MAX)), (Some(2), 3));
+    state.apply(command(UnixMillis(33 * LENGTH_MS_MAX), "tick", &[]));
+    assert_eq!(
+        (state.incidents.iter().count(), state.counters().incidents, state.counters().incidents_evicted),
+        (0, 3, 0)
+    );
+}
+
+#[test]
+fn incident_keeps_its_most_severe_findings() {
+    let mut state = new_state();
+    let rules = (0..70).map(|number| format!("s/r{number}_@none")).chain(["s/last@none".to_owned()]);
+    state.apply(command(UnixMillis(0), "direct", &Vec::from_iter(Vec::from_iter(rules).iter().map(String::as_str))));
+    let incident = state.incidents().next().unwrap();
+    assert_eq!((incident.findings.len(), incident.has_more_findings, incident.alerts), (64, true, 71));
+    assert_eq!([0, 63].map(|index| incident.findings[index].fingerprint), ["r0", "last"].map(fingerprint));
+}
+
+#[test]
+fn sender_that_floods_scopes_loses_its_own_records() {
+    let mut state = new_state();
+    state.apply(command(UnixMillis(0), "direct", &["quiet/a+db-1@none"]));
+    let flooded = alert("s/x", "none");
+    let items = (0..70_000).map(|key| {
+        let mut labels = IncidentLabels::clone(flooded.incident.as_ref().unwrap());
+        labels.scope.key = key;
+        Item::Alert(StoredAlert { incident: Some(labels.into()), ..flooded.clone() })
+    });
+    state.apply(admit(UnixMillis(1), vec![Batch { origin: Origin::Direct, items: items.collect() }]));
+    state.apply(command(UnixMillis(2), "direct", &["quiet/b+db-1@none"]));
+    assert_eq!(Vec::from_iter(state.incidents().map(|it| &*it.name)), ["quiet"]);
+    assert_eq!(state.incidents.iter().count() as u64 + state.counters().incidents_evicted, 70_001);
+    assert!(state.incidents.iter().count() <= 65_536);
+}
+
+#[test]
+fn recurring_silence_is_active_only_in_its_periods() {
+    let mut state = new_state();
+    let recurrence = Some(Recurrence { every_ms: 100_000.try_into().unwrap(), duration_ms: 10_000 });
+    let action = UserAction::SetSilence(Silence { recurrence, ..silence(&["1", "5", "300", "rule=a"]) });
+    let set = Command::UserAction { at: UnixMillis(50_000), author: ada(), action };
+    assert!(matches!(set.to_format(3), Err(codec::CodecError::NotFinalized(3))));
+    state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
+    let state = restored(&state);
+    let states =
+        [104, 105, 114, 115, 205, 305].map(|at| state.silences().next().unwrap().state(UnixMillis(at * 1000)).name());
+    assert_eq!(states, ["pending", "active", "active", "pending", "active", "expired"]);
+}

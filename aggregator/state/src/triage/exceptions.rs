@@ -1,0 +1,80 @@
+//! Exceptions from rules that analysts propose. They have no effect here: accepted ones are printed as a rule file.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tiercel_alert::Text;
+use tiercel_detection::search::quote;
+
+use crate::{Author, Change, UnixMillis, UserActionError};
+
+/// Limit for exceptions, which have at most 8 KiB each.
+const EXCEPTIONS_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exception {
+    pub rule: Text,
+    /// Whether the rule is a correlation, which is another kind of item in a rule file.
+    pub is_correlation: bool,
+    /// An event must match all of them.
+    pub fields: Vec<ExceptionField>,
+    pub reason: Text,
+    pub author: Text,
+    pub proposed_at: UnixMillis,
+    pub accepted_by: Option<Text>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExceptionField {
+    pub name: Text,
+    /// `=`, `startswith` or `endswith`.
+    pub operator: Text,
+    pub value: Text,
+}
+
+impl Exception {
+    /// Returns the condition that the fields stand for, in rules and in searches.
+    pub fn condition(&self) -> String {
+        let tests = self.fields.iter().map(|it| format!("{} {} {}", it.name, it.operator, quote(&it.value)));
+        tests.collect::<Vec<_>>().join(" and ")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExceptionChange {
+    /// Author and time are those of the action.
+    Propose(Exception),
+    Accept,
+    Remove,
+}
+
+/// By ID.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Exceptions(pub(crate) BTreeMap<Text, Exception>);
+
+impl Exceptions {
+    pub(crate) fn apply(
+        &mut self,
+        id: Text,
+        change: ExceptionChange,
+        author: &Author,
+        now: UnixMillis,
+    ) -> Result<Change, UserActionError> {
+        let author: Text = author.to_string().into();
+        let (action, exception) = match change {
+            ExceptionChange::Propose(_) if self.0.contains_key(&id) => return Err(UserActionError::Exists),
+            ExceptionChange::Propose(_) if self.0.len() >= EXCEPTIONS_MAX => return Err(UserActionError::TooMany),
+            ExceptionChange::Propose(exception) => {
+                let exception = Exception { author, proposed_at: now, accepted_by: None, ..exception };
+                ("propose exception", self.0.entry(id.clone()).or_insert(exception).clone())
+            }
+            ExceptionChange::Accept => {
+                let exception = self.0.get_mut(&id).ok_or(UserActionError::Unknown)?;
+                exception.accepted_by = Some(author);
+                ("accept exception", exception.clone())
+            }
+            ExceptionChange::Remove => ("remove exception", self.0.remove(&id).ok_or(UserActionError::Unknown)?),
+        };
+        Ok(Change::new(action, id, "", format_args!("{}: {}", exception.rule, exception.condition())))
+    }
+}

@@ -1,0 +1,99 @@
+/** The narrowest exception for findings, which the user can widen. Each change is tested against the history. */
+import { useEffect, useState } from "preact/hooks";
+import { reasonOf, request } from "../api/client";
+import type { ExceptionPreview } from "../api/types";
+import { plural, visible } from "../format";
+import { alertsHref, findingUrl, href } from "../url";
+import "./exception-offer.css";
+
+/** The exceptions that have not failed their test, by rule. */
+export type Proposals = Map<string, { fingerprints: string[]; without: string[] }>;
+
+/** Limit of the API. */
+const FINDINGS_MAX = 200;
+
+interface Props {
+  rule: string;
+  findings: { fingerprint: string }[];
+  proposals: Proposals;
+}
+
+export function ExceptionOffer({ rule, findings, proposals }: Props) {
+  const [without, setWithout] = useState<string[]>([]);
+  const [tested, setTested] = useState<{ without: string[]; preview: ExceptionPreview } | null>(null);
+  const [error, setError] = useState("");
+  useEffect(() => {
+    const proposal = { fingerprints: findings.slice(0, FINDINGS_MAX).map(({ fingerprint }) => fingerprint), without };
+    const controller = new AbortController();
+    // The server tests a proposal again, so one that is submitted early is not lost.
+    proposals.set(rule, proposal);
+    setError("");
+    request<ExceptionPreview>("POST", "/v1/exceptions/preview", proposal, controller.signal).then(
+      (preview) => {
+        if (preview.rejection) proposals.delete(rule);
+        setTested({ without, preview });
+      },
+      (failure) => {
+        if (controller.signal.aborted) return;
+        proposals.delete(rule);
+        setError(reasonOf(failure));
+      },
+    );
+    return () => {
+      controller.abort();
+      proposals.delete(rule);
+    };
+  }, [without]);
+  const toggle = (name: string) =>
+    setWithout(without.includes(name) ? without.filter((it) => it !== name) : [...without, name]);
+  return (
+    <div class="exception-offer">
+      {tested?.preview.fields.map(({ name, operator, value, required }) => (
+        <label key={name} class="mono">
+          <input type="checkbox" checked={!without.includes(name)} disabled={required} onChange={() => toggle(name)} />
+          <span>
+            <span class="quiet">{`${name} ${operator}`}</span> {visible(value)}
+          </span>
+        </label>
+      ))}
+      <div role="status">
+        {error ? (
+          <p class="bad">{error}</p>
+        ) : tested?.without === without ? (
+          <Result {...tested.preview} />
+        ) : (
+          <p class="dim">Searching the history…</p>
+        )}
+      </div>
+    </div>
+  );
+}
+
+function Result({ condition, alerts, findings, conflicts, rejection }: ExceptionPreview) {
+  return (
+    <>
+      {condition && (
+        <p>
+          Removes{" "}
+          <a href={alertsHref(condition, new Date(0).toISOString())} target="_blank" rel="noreferrer">
+            {plural(alerts, "alert")}
+          </a>{" "}
+          of {plural(findings, "finding")} in the history. {!rejection && "No open or malicious finding matches."}
+        </p>
+      )}
+      {rejection && (
+        <p class="bad">
+          <b>It will not be proposed:</b> {visible(rejection)}.
+        </p>
+      )}
+      {conflicts.map(({ fingerprint, resource, status, classification }) => (
+        <p key={fingerprint}>
+          <a href={href(findingUrl(fingerprint))} target="_blank" rel="noreferrer">
+            {visible(resource)}
+          </a>
+          : {classification ? "resolved as attack" : (status ?? "part of an open incident")}
+        </p>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,84 @@
+/** The programs, files and addresses of an incident: whether each is new, and where else it occurs. */
+import { useEffect } from "preact/hooks";
+import { useData } from "../../api/data";
+import type { Artifact, Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
+import { Loaded } from "../../components/states";
+import { quote } from "../../condition";
+import { moment, plural, visible } from "../../format";
+import { alertsHref } from "../../url";
+
+const KINDS = [
+  ["program", "Programs"],
+  ["file", "Files"],
+  ["address", "Addresses"],
+];
+
+const AROUND_MS = 600_000;
+
+export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
+  const data = useData<ArtifactsType>(`/v1/incidents/${incident.id}/artifacts`);
+  useEffect(() => {
+    if (data.value) data.reload();
+  }, [incident.findings.length]);
+  const shifted = (time: string, by: number) => new Date(Date.parse(time) + by).toISOString();
+  const hosts = `hostname in (${incident.hostnames.map(quote).join(", ")})`;
+  return (
+    <section class="artifacts">
+      <h2>
+        What it touched{" "}
+        <span class="dim">
+          compared with the alerts in the history
+          {data.value?.complete === false && ", of which a part was not searched"}
+        </span>
+      </h2>
+      <Loaded data={data} rows={3}>
+        {({ artifacts }) => (
+          <dl>
+            {KINDS.filter(([kind]) => artifacts.some((it) => it.kind === kind)).map(([kind, name]) => (
+              <div key={kind}>
+                <dt>{name}</dt>
+                {artifacts
+                  .filter((it) => it.kind === kind)
+                  .sort((left, right) => Number(right.new) - Number(left.new))
+                  .map((it) => (
+                    <Line key={it.value} {...it} />
+                  ))}
+              </div>
+            ))}
+            <div>
+              <dt>Around</dt>
+              <dd>
+                <a
+                  href={alertsHref(
+                    hosts,
+                    shifted(incident.first_seen, -AROUND_MS),
+                    shifted(incident.last_seen, AROUND_MS),
+                  )}
+                >
+                  All alerts of {visible(incident.hostnames.join(", "))}, 10 minutes before and after
+                </a>
+              </dd>
+            </div>
+          </dl>
+        )}
+      </Loaded>
+    </section>
+  );
+}
+
+function Line({ value, written, condition, first_seen, new: isNew, other_hosts, other_hostnames }: Artifact) {
+  const others =
+    other_hosts > other_hostnames.length ? plural(other_hosts, "other host") : visible(other_hostnames.join(", "));
+  return (
+    <dd>
+      <a class="mono" href={alertsHref(condition, first_seen)}>
+        {visible(value)}
+      </a>{" "}
+      <span class="quiet">
+        {written && "written, "}
+        {isNew ? <b class="warn">first seen</b> : `since ${moment(first_seen)}`},{" "}
+        {other_hosts > 0 ? `also on ${others}` : "only here"}
+      </span>
+    </dd>
+  );
+}

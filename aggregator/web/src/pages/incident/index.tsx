@@ -1,0 +1,185 @@
+/** One incident as a report: how it began, who did it, and what it touched. */
+import { useEffect, useState } from "preact/hooks";
+import { priorityClass } from "../../api/alerts";
+import { query } from "../../api/client";
+import { useData } from "../../api/data";
+import type { IncidentDetails, Note, TimelineEntry } from "../../api/types";
+import { FindingButtons, type Subject, useFindingKeys } from "../../components/finding-actions";
+import { Menu } from "../../components/menu";
+import { ProcessTree } from "../../components/process-tree";
+import { Loaded, Notice } from "../../components/states";
+import { clock, count, dayClock, plural, title, visible } from "../../format";
+import { alertsHref, href, navigate, path } from "../../url";
+import { Artifacts } from "./artifacts";
+import "./incident.css";
+
+const REFRESH_MS = 10_000;
+
+export function IncidentPage() {
+  const id = path.value.slice("/incidents/".length);
+  const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
+  // The first message links here before it is known whether further findings will follow.
+  useEffect(() => {
+    if (details.error?.status === 404) navigate(`/alerts/${id}`, true);
+  }, [details.error]);
+  return (
+    <main class="incident page">
+      <Loaded data={details} rows={10}>
+        {(value) => <Report {...value} />}
+      </Loaded>
+    </main>
+  );
+}
+
+/** A decision leaves the findings alone that were resolved by themselves. */
+function subjectOf({ incident, timeline }: IncidentDetails): Subject {
+  const further = timeline.filter(
+    ({ alert }) => incident.has_more_findings && !["Informational", "Debug"].includes(alert.priority),
+  );
+  const all = [...incident.findings, ...further.map(({ alert, status }) => ({ ...alert, status }))];
+  const findings = all.filter(({ status }) => status !== "resolved" || incident.status === "resolved");
+  return { name: incident.name, findings, incident: incident.id };
+}
+
+function Report(details: IncidentDetails) {
+  const { incident, origin, notified, timeline, tree, notes, missing } = details;
+  const [marked, mark] = useState<number | null>(null);
+  const subject = subjectOf(details);
+  useFindingKeys(subject);
+  const condition = `incident = ${incident.id}`;
+  const [first, last] = [
+    timeline[0]?.alert.time ?? incident.first_seen,
+    timeline.at(-1)?.alert.time ?? incident.last_seen,
+  ];
+  const lines = [
+    ...timeline.map((entry) => ({ at: entry.alert.time, entry })),
+    ...notes.map((note) => ({ at: note.at, note })),
+  ];
+  return (
+    <>
+      <header class={priorityClass(incident.priority)}>
+        <div class="page-head">
+          <h1>
+            <span class="priority">{incident.priority}</span> {visible(incident.name)}
+          </h1>
+          <span class={incident.status === "open" ? "quiet" : "good"}>
+            {title(incident.status)}
+            {incident.status !== "open" && incident.owner && ` by ${visible(incident.owner)}`}
+          </span>
+          <div class="end buttons">
+            <FindingButtons subject={subject} status={incident.status} />
+            <Menu label="Export">
+              <a href={href(`/api/v1/incidents/${incident.id}/export`)} download="incident.md">
+                Report as Markdown
+              </a>
+              <a
+                href={href(
+                  `/api${query("/v1/alerts/export", { condition, since: incident.first_seen, format: "ndjson" })}`,
+                )}
+                download="incident.ndjson"
+              >
+                Alerts as NDJSON
+              </a>
+            </Menu>
+          </div>
+        </div>
+        <p class="story">
+          {dayClock(first)} to {clock(last)}. <b>{visible(origin)}</b>{" "}
+          {notified.map(({ receiver, at }) => `${visible(receiver)} was notified at ${clock(at)}.`).join(" ") || (
+            <span class="warn">No notification was delivered.</span>
+          )}
+        </p>
+      </header>
+      {missing && (
+        <Notice kind="notice">
+          <p>Not all alerts are included: {missing}.</p>
+        </Notice>
+      )}
+      <div class={tree.processes.length > 0 ? "columns" : ""}>
+        <div>
+          <h2>
+            Timeline <a href={alertsHref(condition, incident.first_seen)}>{plural(incident.alerts, "alert")}</a>
+          </h2>
+          <ol class="steps">
+            {lines
+              .sort((left, right) => Date.parse(left.at) - Date.parse(right.at))
+              .map((line) =>
+                "note" in line ? (
+                  <NoteLine key={line.note.id} {...line.note} />
+                ) : (
+                  <Step key={line.entry.alert.id} entry={line.entry} details={details} marked={marked} mark={mark} />
+                ),
+              )}
+          </ol>
+          <Artifacts incident={incident} />
+        </div>
+        {tree.processes.length > 0 && (
+          <section class="processes">
+            <h2>Process tree {!tree.complete && <span class="dim">of the first alerts</span>}</h2>
+            <ProcessTree tree={tree} marked={marked} onOpen={(_, process) => mark(process)} />
+          </section>
+        )}
+      </div>
+    </>
+  );
+}
+
+interface StepProps {
+  entry: TimelineEntry;
+  details: IncidentDetails;
+  marked: number | null;
+  mark: (process: number | null) => void;
+}
+
+function Step({ entry: { alert, alerts, activity, user, status, process }, details, marked, mark }: StepProps) {
+  const { incident, tree } = details;
+  // The process of a repetition marks its finding too.
+  const isRepeated =
+    tree.processes[marked ?? -1]?.alerts.some(({ rule }) => rule === alert.rule) &&
+    details.timeline.every((it) => it.process !== marked);
+  const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepeated));
+  const tactics = alert.tags.filter((tag) => tag.startsWith("mitre_")).map((tag) => title(tag.slice("mitre_".length)));
+  const about = [
+    user,
+    incident.hostnames.length > 1 && alert.hostname,
+    tactics.join(", "),
+    status !== incident.status && status !== "open" && status,
+  ];
+  return (
+    <li
+      class={`${priorityClass(alert.priority)}${isMarked ? " marked" : ""}`}
+      onClick={() => mark(process)}
+      onFocusIn={() => mark(process)}
+    >
+      <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
+        {clock(alert.time)}
+      </time>
+      <div>
+        <span class="priority" title={alert.priority}>
+          <span class="vh">{alert.priority}</span>
+        </span>
+        <a class="rule" href={href(`/alerts/${alert.id}`)}>
+          {visible(alert.rule)}
+        </a>{" "}
+        {alerts > 1 && (
+          <a href={alertsHref(`incident = ${incident.id} and fingerprint = ${alert.fingerprint}`, incident.first_seen)}>
+            {count(alerts)} times
+          </a>
+        )}{" "}
+        <span class="dim">{visible(about.filter(Boolean).join(" · "))}</span>
+        <code>{visible(activity)}</code>
+      </div>
+    </li>
+  );
+}
+
+function NoteLine({ at, author, text }: Note) {
+  return (
+    <li>
+      <time dateTime={at}>{clock(at)}</time>
+      <div>
+        <b>{visible(author)}:</b> {visible(text)}
+      </div>
+    </li>
+  );
+}

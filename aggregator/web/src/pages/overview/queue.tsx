@@ -1,0 +1,273 @@
+/** What needs a decision, whatever its age: incidents, other findings, and what somebody is working on. */
+import { useEffect, useRef, useState } from "preact/hooks";
+import { activityOf, labelOf, PRIORITIES, priorityClass } from "../../api/alerts";
+import { query, revision } from "../../api/client";
+import { useData } from "../../api/data";
+import { may } from "../../api/session";
+import type { Agents, Artifacts, QueueRow, Queue as QueueType } from "../../api/types";
+import { openDialog, type Subject, setStatus, useFindingKeys } from "../../components/finding-actions";
+import { Loaded, Message } from "../../components/states";
+import { age, plural, visible } from "../../format";
+import { useKeys } from "../../keys";
+import { href, link, navigate, param } from "../../url";
+import { REFRESH_MS } from "./index";
+
+const SECTIONS = [
+  ["incidents", "Incidents"],
+  ["findings", "Other findings"],
+  ["acknowledged", "In progress"],
+] as const;
+
+/** Each row that says what is new searches the whole history. */
+const WITH_ARTIFACTS_MAX = 3;
+
+export interface Line {
+  /** Changes when the row moves to another section. */
+  key: string;
+  section: (typeof SECTIONS)[number][0];
+  row: QueueRow;
+  /** Somebody else has decided. */
+  isGone?: boolean;
+}
+
+function linesOf(queue: QueueType): Line[] {
+  return SECTIONS.flatMap(([section]) =>
+    queue[section].rows.map((row) => ({ key: `${section} ${row.key}`, section, row })),
+  );
+}
+
+/** Returns the lines that are shown with their current content, so that none of them moves. */
+export function keepPlaces(shown: Line[], current: Line[]): Line[] {
+  return shown.map((line) => current.find(({ key }) => key === line.key) ?? { ...line, isGone: true });
+}
+
+export function Queue() {
+  const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
+  const section = useRef<HTMLElement>(null);
+  const shown = useRef({ lines: [] as Line[], value: queue.value, revision: revision.value, path: queue.loadedPath });
+  const [, showAll] = useState(0);
+  const current = queue.value ? linesOf(queue.value) : [];
+  // The response after a decision on this page is what the user waits for.
+  const isRequested =
+    shown.current.value !== queue.value &&
+    (shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath);
+  const isInUse = section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
+  const lines = isInUse ? keepPlaces(shown.current.lines, current) : current;
+  shown.current = {
+    lines,
+    value: queue.value,
+    revision: isRequested ? revision.value : shown.current.revision,
+    path: queue.loadedPath,
+  };
+  const held = current.filter(
+    ({ key, section }) => section !== "acknowledged" && !lines.some((line) => line.key === key),
+  );
+  const highest = PRIORITIES.find((priority) => held.some(({ row }) => row.priority === priority));
+  const showHeld = () => {
+    shown.current.lines = current;
+    showAll(Date.now());
+  };
+  useKeys({ ".": showHeld });
+  const [incidents = 0, findings = 0] = [queue.value?.incidents.total, queue.value?.findings.total];
+  useEffect(() => {
+    document.title = `${incidents + findings ? `(${incidents + findings}) ` : ""}Overview - Tiercel`;
+  }, [incidents + findings]);
+  return (
+    <section ref={section}>
+      <div class="page-head">
+        <h1>{queue.value ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}` : "Queue"}</h1>
+        {queue.value?.complete === false && <span class="warn">A part of the history was not searched.</span>}
+        {held.length > 0 && (
+          <button type="button" class="link bad" onClick={showHeld}>
+            {held.length} new, {highest?.toLowerCase()}: show <kbd>.</kbd>
+          </button>
+        )}
+      </div>
+      <Loaded data={queue} rows={8}>
+        {(value) => (lines.length === 0 ? <Empty /> : <Table lines={lines} queue={value} />)}
+      </Loaded>
+    </section>
+  );
+}
+
+function Empty() {
+  const counts = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value?.counts;
+  if (counts && Object.values(counts).every((count) => count === 0)) {
+    return (
+      <Message title="No agents">
+        <p>Nothing is monitored, unless Falco sends its alerts here. This prints the command that adds a host:</p>
+        <code>tiercelctl agents token create</code>
+      </Message>
+    );
+  }
+  return (
+    <Message title="Nothing needs a decision">
+      <p>
+        No finding with priority warning or higher is open{param("q") && " that matches the condition"}.{" "}
+        <a href={href("/silences")}>Silences</a> <a href={href("/alerts")}>Alerts</a>
+      </p>
+    </Message>
+  );
+}
+
+function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subject {
+  const findings = items.flatMap(({ fingerprints }) => fingerprints.map((fingerprint) => ({ fingerprint })));
+  const [{ id = "", name = "" } = {}] = items;
+  if (kind === "incident")
+    return { name: items.length > 1 ? plural(items.length, "incident") : name, findings, incident: id };
+  return { name: rule, findings: findings.map((finding) => ({ ...finding, rule })), latest };
+}
+
+const pageOf = (row: QueueRow, id: string) =>
+  row.kind === "incident" ? `/incidents/${id}` : link("/alerts", { since: "30days", open: id });
+
+function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
+  // A key: with a position, an action would apply to whatever has moved there.
+  const [selected, select] = useState("");
+  const cursor = lines.findIndex(({ key }) => key === selected);
+  const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.row;
+  const move = (by: number) => () =>
+    document
+      .querySelector<HTMLElement>(`.queue [data-index="${Math.max(0, Math.min(lines.length - 1, cursor + by))}"]`)
+      ?.focus();
+  useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
+  useFindingKeys(current ? subjectOf(current) : null);
+  return (
+    <table class="queue" aria-label="Queue">
+      <colgroup>
+        <col class="g" />
+        <col />
+        <col class="size" />
+        <col class="age" />
+        <col class="state" />
+      </colgroup>
+      {SECTIONS.map(([section, heading]) => {
+        const own = lines.filter((line) => line.section === section);
+        const more = queue[section].total - queue[section].rows.length;
+        return (
+          <tbody key={section} class={section}>
+            {own.length > 0 && section !== "incidents" && (
+              <tr class="heading">
+                <td colSpan={5}>
+                  <h2>{heading}</h2>
+                </td>
+              </tr>
+            )}
+            {own.map((line) => (
+              <Row key={line.key} line={line} index={lines.indexOf(line)} onFocus={() => select(line.key)} />
+            ))}
+            {more > 0 && (
+              <tr class="heading">
+                <td colSpan={5} class="dim">
+                  {plural(more, "more row")} of lower rank. Decide about these, or narrow the condition.
+                </td>
+              </tr>
+            )}
+          </tbody>
+        );
+      })}
+    </table>
+  );
+}
+
+function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: number; onFocus: () => void }) {
+  const [{ id = "", name = "", fingerprints = [] } = {}] = row.items;
+  const isIncident = row.kind === "incident";
+  const priority = priorityClass(row.priority);
+  const activity = visible(activityOf(row.latest));
+  const page = pageOf(row, id);
+  return (
+    <tr
+      class={isGone ? `${priority} gone` : priority}
+      tabIndex={-1}
+      data-index={index}
+      onFocusIn={onFocus}
+      onKeyDown={(event) => event.key === "Enter" && event.target === event.currentTarget && navigate(page)}
+    >
+      <td class="g" title={priority}>
+        <span class="vh">{priority}</span>
+      </td>
+      <td class="what">
+        <div>
+          <a class="rule" href={href(page)}>
+            {visible(isIncident ? name : (row.rules[0] ?? ""))}
+          </a>
+          {isIncident && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={fingerprints.length} />}
+          {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
+          {!isIncident && (
+            <span class="mono quiet" title={activity}>
+              {activity}
+            </span>
+          )}
+        </div>
+        {isIncident && <p class="quiet">{row.rules.map((rule) => visible(labelOf(rule))).join(" › ")}</p>}
+        {row.total > 1 && <Items row={row} />}
+      </td>
+      <td class="num quiet only-wide">
+        {isIncident
+          ? `${plural(fingerprints.length, "finding")}, ${plural(row.tactics.length, "tactic")}`
+          : plural(row.alerts, "alert")}
+      </td>
+      <td class="num quiet" title={`Last alert: ${row.last_seen}`}>
+        {age(row.last_seen)}
+      </td>
+      <td class="state only-wide">
+        <span class={row.undelivered.length > 0 ? "bad" : "quiet"}>
+          {isGone
+            ? "decided"
+            : row.undelivered.length > 0
+              ? `not delivered: ${row.undelivered.join(", ")}`
+              : visible(row.owner ?? "open")}
+        </span>
+        {may("acknowledge") && !isGone && <Buttons row={row} />}
+      </td>
+    </tr>
+  );
+}
+
+function Buttons({ row }: { row: QueueRow }) {
+  return (
+    <div>
+      {!row.owner && (
+        <button type="button" class="main" onClick={() => setStatus(subjectOf(row), "acknowledged")}>
+          Acknowledge
+        </button>
+      )}
+      <button type="button" onClick={() => openDialog("resolve", subjectOf(row))}>
+        Resolve…
+      </button>
+    </div>
+  );
+}
+
+/** The same activity on several resources, or at several times. */
+function Items({ row }: { row: QueueRow }) {
+  const places = new Set(row.items.map(({ name }) => name)).size;
+  const times = places < row.total ? `${plural(row.total, "time")} ` : "";
+  return (
+    <details>
+      <summary>{`${times}in ${plural(places, "place")}, first ${age(row.first_seen)} ago`}</summary>
+      <ul>
+        {row.items.map(({ id, name, last_seen }) => (
+          <li key={id}>
+            <a href={href(pageOf(row, id))}>{visible(name)}</a> <span class="dim">{age(last_seen)}</span>
+          </li>
+        ))}
+      </ul>
+    </details>
+  );
+}
+
+function NewPrograms({ id, findings }: { id: string; findings: number }) {
+  const data = useData<Artifacts>(`/v1/incidents/${id}/artifacts`);
+  useEffect(() => {
+    if (data.value) data.reload();
+  }, [findings]);
+  // What packages have installed is new only to the history.
+  const found =
+    data.value?.artifacts.filter((it) => it.kind === "program" && it.new && !/^\/(usr\/)?(s?bin|lib)/.test(it.value)) ??
+    [];
+  return found.length > 0 ? (
+    <span class="warn">new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}</span>
+  ) : null;
+}

@@ -1,0 +1,56 @@
+/** Exceptions that analysts have proposed. */
+import { change } from "../../api/client";
+import { useData } from "../../api/data";
+import { may } from "../../api/session";
+import type { Exception, Exceptions as List } from "../../api/types";
+import { moment, plural, visible } from "../../format";
+
+export function Exceptions() {
+  const exceptions = useData<List>("/v1/exceptions", 60_000).value?.exceptions ?? [];
+  if (exceptions.length === 0) return null;
+  const proposed = exceptions.filter(({ accepted_by }) => !accepted_by).length;
+  return (
+    <details class="exceptions" open={proposed > 0}>
+      <summary>
+        <b>{plural(exceptions.length, "exception")}</b>, {proposed} to review
+      </summary>
+      <p class="quiet">
+        Accepted ones have no effect until they are in the rule files: <code>tiercelctl rules exceptions</code> prints
+        them.
+      </p>
+      <ul>
+        {exceptions.map((exception) => (
+          <Item key={exception.id} {...exception} />
+        ))}
+      </ul>
+    </details>
+  );
+}
+
+function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }: Exception) {
+  return (
+    <li>
+      <b>{visible(rule)}</b> {visible(reason)}{" "}
+      <span class="dim">
+        by {visible(author)}, {moment(proposed_at)}
+        {accepted_by && `; accepted by ${visible(accepted_by)}`}
+      </span>
+      <pre>{visible(condition)}</pre>
+      {may("manage_rules") && (
+        <div class="buttons">
+          {!accepted_by && (
+            <button
+              type="button"
+              onClick={() => change("accept the exception", "POST", `/v1/exceptions/${id}/accept`, {})}
+            >
+              Accept
+            </button>
+          )}
+          <button type="button" onClick={() => change("remove the exception", "DELETE", `/v1/exceptions/${id}`)}>
+            Remove
+          </button>
+        </div>
+      )}
+    </li>
+  );
+}

@@ -1,0 +1,189 @@
+/** An analyst after `tiercel-loadtest day`: 50 hosts, 20,000 alerts, three attacks. */
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import type { Browser, Locator, Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import {
+  DESKTOP,
+  launch,
+  logIn,
+  member,
+  openPage,
+  PHONE,
+  problems,
+  takePicture,
+  tiercelctl,
+  violations,
+  violationsInBothThemes,
+} from "./session";
+
+/** The hosts of the attacks. */
+const [web, db]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
+
+let browser: Browser;
+let page: Page;
+
+beforeAll(async () => {
+  browser = await launch();
+  page = await openPage(browser);
+  await logIn(page, "analyst");
+  await page.locator("tbody.incidents tr").first().waitFor();
+});
+
+afterEach(async ({ task }) => {
+  if (task.result?.state === "fail") await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+});
+
+afterAll(() => browser?.close());
+
+const ctl = (...words: string[]) =>
+  execFileSync(tiercelctl, words, { env: { ...process.env, TIERCEL_SERVER: member(0).url }, encoding: "utf8" });
+
+async function checkAccessibility(name: string): Promise<void> {
+  expect(await violationsInBothThemes(page, name)).toEqual([]);
+  await page.setViewportSize(PHONE);
+  expect(await violations(page)).toEqual([]);
+  await takePicture(page, `${name}-phone`);
+  await page.setViewportSize(DESKTOP);
+}
+
+async function open(name: string): Promise<void> {
+  await page.goto("/");
+  await page.getByRole("link", { name, exact: true }).first().click();
+  await page.getByText("Programs").waitFor();
+}
+
+/** Follows a link with a number, which must be that of the alerts on the next page. */
+async function checkNumber(link: Locator, text?: string): Promise<void> {
+  const number = /[\d,]+(?=\D*$)/.exec(text ?? (await link.innerText()))?.[0];
+  await link.click();
+  await page
+    .getByRole("search")
+    .getByText(new RegExp(`^${number} alerts?$`))
+    .waitFor();
+  await page.goBack();
+}
+
+describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
+  const login = `${db}, login of carol from 192.0.2.7`;
+
+  test("the three attacks are the first three rows", async () => {
+    const names = await page.locator("tbody.incidents .rule").allInnerTexts();
+    expect(names.slice(0, 3)).toEqual([`${web}, service php-fpm8.2`, login, "shop/checkout"]);
+    await page.getByText("new: kworkerd, xmrig").waitFor();
+    await checkAccessibility("day-overview");
+    await checkNumber(page.locator(".legend .critical"));
+    const noisiest = page.locator(".noisiest li").first();
+    await checkNumber(noisiest.getByRole("link"), await noisiest.innerText());
+  });
+
+  test.each([
+    [
+      `${web}, service php-fpm8.2`,
+      /Began in php-fpm8.2 \(pid \d+\) as www-data, without a login/,
+      /xmrig first seen, only here/,
+    ],
+    [login, /as root, in a login of carol from 192.0.2.7/, /ld.so.preload written, first seen, only here/],
+    ["shop/checkout", /Began in sh as app/, new RegExp(`198.51.100.7:4444 (first seen|since .*), also on ${web}`)],
+  ])("one click says how %s began, who did it, and what it touched", async (name, origin, touched) => {
+    await open(name);
+    const text = await page.getByRole("main").innerText();
+    expect(text).toMatch(origin);
+    expect(text).toMatch(touched);
+    await checkAccessibility(`day-incident-${name.slice(0, 2)}`);
+    await checkNumber(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
+  });
+
+  test("a click in the timeline marks the process, and one in the tree marks the finding", async () => {
+    await open(`${web}, service php-fpm8.2`);
+    await page.locator(".steps code", { hasText: "uname -a" }).click();
+    expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
+    await page.locator(".tree").getByRole("link", { name: "SSH login key added" }).click();
+    expect(await page.locator(".steps .marked").innerText()).toContain("authorized_keys");
+  });
+
+  test("one decision covers an incident, on its page and on the command line", async () => {
+    await open(login);
+    const id = page.url().split("/incidents/")[1] ?? "";
+    await page.keyboard.press("n");
+    await page.getByRole("dialog").getByRole("textbox").fill("Host isolated, ticket 4711");
+    await page.getByRole("button", { name: "Add note" }).click();
+    await page.locator(".steps").getByText("Host isolated").waitFor();
+    await page.keyboard.press("a");
+    await page.getByText("Acknowledged by analyst").waitFor();
+    await page.getByText("Export", { exact: true }).click();
+    const download = page.waitForEvent("download");
+    await page.getByText("Report as Markdown").click();
+    const report = readFileSync(await (await download).path(), "utf8");
+    expect(report).toMatch(/^# Critical: db-.*Loader preload file changed.*Host isolated/s);
+    expect(ctl("incidents", "export", id)).toBe(report);
+    expect(ctl("incidents", "export", id, "--format=ndjson")).toContain("/etc/ld.so.preload");
+    expect(ctl("incidents", "list", "--status=acknowledged")).toContain(id);
+    ctl("incidents", "resolve", id, "--classification=true_positive");
+    expect(ctl("incidents", "show", id)).toMatch(/\(resolved\).*tee \/etc\/ld.so.preload/s);
+    await page.goto("/");
+    await page.getByRole("link", { name: "shop/checkout" }).waitFor();
+    expect(await page.getByText(login).count()).toBe(0);
+  });
+
+  test("an exception is tested before it is proposed, and an accepted one is a rule file", async () => {
+    await page.goto("/?q=proc.name+%3D+ledger");
+    await page.getByRole("link", { name: "payments/ledger" }).or(page.locator("tbody.findings .rule")).first().focus();
+    await page.keyboard.press("r");
+    await page.getByLabel("As expected").check();
+    await page.getByLabel("Propose an exception").check();
+    await page
+      .getByText(/Removes [\d,]+ alerts of \d+ findings? in the history. No open or malicious finding matches/)
+      .waitFor();
+    await page.getByLabel("Reason").fill("The bank");
+    await checkAccessibility("day-exception");
+    await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
+    await page.getByText("Nothing needs a decision").waitFor();
+    await page.goto("/rules");
+    await page.getByText("The bank").waitFor();
+    await checkAccessibility("day-rules");
+    expect(ctl("rules", "exceptions")).toBe("[]\n");
+    ctl("rules", "exceptions", "accept", JSON.parse(ctl("rules", "exceptions", "list", "-ojson")).id);
+    expect(ctl("rules", "exceptions")).toMatch(/- rule: "Unexpected outbound connection".*->203.0.113.20:8443/s);
+  });
+
+  test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
+    await page.goto("/alerts?by=alert&q=198.51.100.7+curl");
+    await page.getByText("Last 24 h").first().click();
+    await page.getByLabel(/^From/).fill("2020-01-01T00:00");
+    await checkAccessibility("day-range");
+    await page.getByRole("button", { name: "Apply" }).click();
+    await page.getByRole("button", { name: "Time" }).click();
+    await expect
+      .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
+      .toEqual(["Shell started by a web server", "Download piped into a shell"]);
+    expect(page.url()).toContain("from=2020-01-01");
+    expect(problems).toEqual([]);
+  });
+});
+
+// A benchmark, which needs an optimized build: `make bench-web`.
+test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { timeout: 600_000 }, async () => {
+  const links = await page
+    .locator("tbody.incidents a.rule")
+    .evaluateAll((all) => all.map((it) => it.getAttribute("href") ?? ""));
+  const times: Record<string, number[]> = {};
+  const load = async (name: string, path: string, selectors: Record<string, string>) => {
+    await page.goto(path, { waitUntil: "commit" });
+    for (const [part, selector] of Object.entries(selectors)) {
+      const shown = await page.waitForFunction((it) => document.querySelector(it) && performance.now(), selector);
+      times[`${name}, ${part}`] = [...(times[`${name}, ${part}`] ?? []), Number(await shown.jsonValue())];
+    }
+    await page.waitForLoadState("networkidle");
+  };
+  for (let round = 0; round < 40; round++) {
+    await load("Overview", "/", { queue: ".queue tr", chart: ".over-time figcaption" });
+    await load("Incident", links[round % links.length] ?? "", { timeline: ".steps li", artifacts: ".artifacts dd" });
+  }
+  for (const [name, all] of Object.entries(times)) {
+    const [median, p95] = [0.5, 0.95].map((part) =>
+      all.toSorted((a, b) => a - b)[Math.ceil(part * all.length) - 1]?.toFixed(),
+    );
+    process.stdout.write(`${name}: median ${median} ms, p95 ${p95} ms from the start of the navigation\n`);
+  }
+});

@@ -1,0 +1,40 @@
+//! What an alert says about who did what, in the fields that rules usually print.
+
+use super::Alert;
+
+impl Alert {
+    /// The command line, or else the name of the program.
+    pub fn command(&self) -> Option<&str> {
+        self.first_text(&["proc.cmdline", "proc.name"])
+    }
+
+    /// The file, or the server of a connection.
+    pub fn object(&self) -> Option<&str> {
+        let object = self.first_text(&["fs.path.written", "fs.path.removed", "fd.name", "fs.path.name", "fd.sip"])?;
+        Some(object.split_once("->").filter(|_| !object.starts_with('/')).map_or(object, |(_, server)| server))
+    }
+
+    /// The command, followed by the object unless the command names it. Without both, the message of the rule.
+    pub fn activity(&self) -> String {
+        match (self.command(), self.object()) {
+            (Some(command), Some(object)) if !command.contains(object) => format!("{command} → {object}"),
+            (Some(text), _) | (None, Some(text)) => text.to_owned(),
+            (None, None) => {
+                let message = self.message();
+                message
+                    .strip_prefix(&*self.rule)
+                    .and_then(|rest| rest.strip_prefix(" | "))
+                    .unwrap_or(message)
+                    .to_owned()
+            }
+        }
+    }
+
+    /// The user, with the person who has logged in if that is another one: `root (login carol)`.
+    pub fn actor(&self) -> Option<String> {
+        match (self.first_text(&["user.name", "ka.user.name"]), self.text("user.loginname")) {
+            (Some(user), Some(login)) if user != login => Some(format!("{user} (login {login})")),
+            (user, login) => user.or(login).map(str::to_owned),
+        }
+    }
+}

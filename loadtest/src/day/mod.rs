@@ -1,0 +1,166 @@
+//! `tiercel-loadtest day`: the alerts of a realistic day, for people and tests that have to find its three attacks.
+//!
+//! The events are spread over the last 24 hours, but the cluster receives them within seconds.
+
+mod generate;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, bail};
+use futures::future::try_join_all;
+pub use generate::{DayAlert, generate};
+use tiercel_alert::Text;
+use tiercel_certs::{Ca, Request, Validity};
+use tiercel_proto::envelope::{Lane, SpoolId};
+use tiercel_proto::v1;
+use tiercel_proto::v1::forward_request::Kind;
+use tiercel_proto::v1::forward_response::Kind as Response;
+use tiercel_proto::v1::ingest_client::IngestClient;
+use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// Alerts that all hosts send at the same time. Their order is kept only between such rounds, and for each host.
+const ROUND_ALERTS: usize = 1_000;
+
+/// Time limit for a round, with its retries.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Arguments of `tiercel-loadtest day`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct DayArguments {
+    /// Ingest address (host:port) of an aggregator.
+    #[arg(long)]
+    aggregator: String,
+    /// Host name in the certificate of the aggregator [default: host of the address].
+    #[arg(long)]
+    server_name: Option<String>,
+    /// URL of its HTTP input, for the hosts that run Falco.
+    #[arg(long)]
+    http_input: String,
+    /// Directory with ca.pem and ca.key, as `tiercel-certs init` creates it. Each host gets a temporary certificate.
+    #[arg(long)]
+    certs: PathBuf,
+    /// Seed of the first day [default: random].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Number of alerts of a day.
+    #[arg(long, default_value_t = 20_000)]
+    alerts: usize,
+    /// Number of days, each with attacks of its own.
+    #[arg(long, default_value_t = 1)]
+    days: u64,
+}
+
+/// Sends the alerts, and prints the seed and the hosts of the attacks of each day as one line of JSON.
+///
+/// # Errors
+/// Fails if an alert is not accepted.
+#[expect(clippy::print_stdout, reason = "result of the command")]
+pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
+    let first = arguments.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let (directory, mut agents) = (tempfile::tempdir()?, BTreeMap::new());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    for seed in first..first.saturating_add(arguments.days) {
+        let day = generate(seed, arguments.alerts, jiff::Timestamp::now().as_millisecond().cast_unsigned());
+        for round in day.chunks(ROUND_ALERTS) {
+            let sent = async {
+                tokio::time::timeout(ROUND_TIMEOUT, send(arguments, directory.path(), &mut agents, round)).await
+            };
+            runtime.block_on(sent).context("the cluster does not accept alerts")??;
+        }
+        let attacks: BTreeMap<_, _> = day.iter().filter_map(|it| Some((it.attack?, &it.alert.hostname))).collect();
+        println!(
+            "{}",
+            serde_json::json!({"seed": seed, "alerts": day.len(), "attacked": Vec::from_iter(attacks.values())})
+        );
+    }
+    Ok(())
+}
+
+async fn send(
+    arguments: &DayArguments,
+    directory: &Path,
+    agents: &mut BTreeMap<Text, Agent>,
+    round: &[DayAlert],
+) -> anyhow::Result<()> {
+    let (falco, others): (Vec<_>, Vec<_>) = round.iter().partition(|it| it.is_from_falco);
+    for DayAlert { alert, .. } in &others {
+        if !agents.contains_key(&alert.hostname) {
+            agents.insert(alert.hostname.clone(), Agent::connect(arguments, directory, &alert.hostname).await?);
+        }
+    }
+    let of_host =
+        |name: &Text| others.iter().filter(|it| it.alert.hostname == *name).map(|it| (&it.alert).into()).collect();
+    try_join_all(agents.iter_mut().map(|(name, agent)| agent.send(of_host(name)))).await?;
+    if !falco.is_empty() {
+        let lines: Vec<String> = falco.iter().map(|it| it.alert.to_falco_json()).collect();
+        let tls = ClientTls::anonymous(&arguments.certs.join("ca.pem"))?.web_config();
+        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build()?;
+        let response = client.post(&arguments.http_input).body(format!("[{}]", lines.join(","))).send().await?;
+        response.error_for_status().context("failed to post the alerts of Falco")?;
+    }
+    Ok(())
+}
+
+/// The connection of one host.
+struct Agent {
+    requests: mpsc::Sender<v1::ForwardRequest>,
+    responses: tonic::Streaming<v1::ForwardResponse>,
+    spool: SpoolId,
+    acked: u64,
+}
+
+impl Agent {
+    async fn connect(arguments: &DayArguments, directory: &Path, name: &str) -> anyhow::Result<Self> {
+        let validity = Validity::days(SystemTime::now(), 1);
+        let request = Request {
+            role: Role::Agent,
+            name: name.to_owned(),
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
+            validity,
+        };
+        let pair = Ca::load(&arguments.certs)?.issue(&request)?.save(directory, Role::Agent, name)?;
+        let files = TlsFiles { ca: arguments.certs.join("ca.pem"), certificate: pair.certificate, key: pair.key };
+        let tls = ClientTls::new(&Credentials::load(files, Role::Agent)?);
+        let channel = tls.connect(&arguments.aggregator, arguments.server_name.as_deref()).await?;
+        let ((requests, receiver), spool) = (mpsc::channel(2), SpoolId::random());
+        let hello = v1::Hello { spool_id: spool.0.to_vec().into(), generation: 1, ..v1::Hello::default() };
+        requests.send(v1::ForwardRequest { kind: Some(Kind::Hello(hello)) }).await?;
+        let responses = IngestClient::new(channel).forward(ReceiverStream::new(receiver)).await?.into_inner();
+        Ok(Self { requests, responses, spool, acked: 0 })
+    }
+
+    /// Sends one batch until it is acked.
+    async fn send(&mut self, alerts: Vec<v1::Alert>) -> anyhow::Result<()> {
+        let items: Vec<_> =
+            alerts.into_iter().map(|alert| v1::Item { kind: Some(v1::item::Kind::Alert(alert)) }).collect();
+        let (last, lane) = (self.acked + items.len() as u64, Lane::Important.number());
+        let batch = v1::Batch {
+            spool_id: self.spool.0.to_vec().into(),
+            generation: 1,
+            lane,
+            first_sequence: self.acked + 1,
+            items,
+        };
+        let mut is_due = true;
+        while self.acked < last {
+            if std::mem::take(&mut is_due) {
+                self.requests.send(v1::ForwardRequest { kind: Some(Kind::Batch(batch.clone())) }).await?;
+            }
+            match self.responses.message().await?.map(|response| response.kind) {
+                Some(Some(Response::Ack(ack))) => self.acked = ack.sequence,
+                Some(Some(Response::Retry(retry))) => {
+                    tokio::time::sleep(Duration::from_millis(retry.after_milliseconds)).await;
+                    is_due = true;
+                }
+                Some(_) => {}
+                None => bail!("the aggregator has closed the connection"),
+            }
+        }
+        Ok(())
+    }
+}

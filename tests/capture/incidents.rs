@@ -1,0 +1,82 @@
+//! The scopes of incidents with a real agent and a real SSH server.
+
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tiercel_tests::harness::{
+    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver, missing_kernel_support,
+    skip, tool, wait_for,
+};
+use tiercel_tls::Role;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+const RULES: &str = "
+- {rule: Step, desc: d, condition: evt.type = openat and fd.filename startswith step-, output: o %fd.name, priority: WARNING}
+";
+
+/// Each step is a finding: in the shell, twelve shells below it, and in a daemon whose parents have exited.
+const SESSION: &str = r#"
+nest() { if [ $1 = 0 ]; then : > step-nested; else bash -c "nest $(($1 - 1)); true"; fi; }; export -f nest
+cd "${0%/*}/steps"; : > step-first; nest 12
+(setsid bash -c 'sleep 0.5; : > step-daemon' &)
+"#;
+
+/// Two logins from different addresses, in namespaces of their own. The forced command does what `pam_loginuid` does.
+const LOGINS: &str = r#"set -e
+cd "$1"; chmod 755 .; mkdir -m 777 steps; ip link set lo up
+printf 'root:x:0:0::/:/bin/sh\nsshd:x:54320:54320::/:/bin/false\ncarol:*:54321:54321::/:/bin/sh\n' > passwd
+mount --bind passwd /etc/passwd; mount -t tmpfs -o mode=755 none /var; mkdir /var/empty
+ssh-keygen -q -t ed25519 -N '' -f key
+"$2" -D -e -f /dev/null -h "$1/key" -o ListenAddress=127.0.0.1 -o PidFile=none -o StrictModes=no \
+  -o "AuthorizedKeysFile=$1/key.pub" -o "ForceCommand=echo 54321 > /proc/self/loginuid; bash $1/session; true" &
+trap "kill $!" EXIT
+for i in {1..200}; do [ -z "$(ss -Hltn)" ] || break; sleep 0.1; done
+for address in 127.0.0.2 127.0.0.3; do
+  ssh -F none -b $address -i key -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null carol@127.0.0.1 true
+done
+"#;
+
+#[test]
+fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
+    const TEST: &str = "each_ssh_login_is_one_incident_whatever_its_processes_do";
+    let Some(sshd) = tool("sshd") else { return skip(TEST, "OpenSSH is missing, run dev/setup.sh test") };
+    if let Some(why) = missing_kernel_support() {
+        return skip(TEST, &why);
+    }
+    let _lock = KernelLock::take().unwrap();
+    let (scratch, scope) = (Scratch::new("logins").unwrap(), Scope::create("logins").unwrap());
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let receiver = WebhookReceiver::start().unwrap();
+    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
+    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "db-2").unwrap()));
+    let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
+    let agent = Agent::start(&scratch.join("agent"), &AgentSetup { rules, scope: scope.section(), uplink }).unwrap();
+
+    scratch.write("session", SESSION).unwrap();
+    let sshd = sshd.canonicalize().unwrap();
+    let path = format!("{}:{}", sshd.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut logins = scope.command(Path::new("unshare"));
+    logins.args(["--mount", "--net", "bash", "-c", LOGINS, "logins"]).arg(scratch.path()).arg(sshd).env("PATH", path);
+    let output = logins.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let alerts = wait_for("six alerts", LIMIT, || {
+        cluster.history(0).ok().filter(|alerts| alerts.iter().filter(|alert| alert["rule"] == "Step").count() == 6)
+    });
+    alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
+    let describe = |incident: &Value| {
+        let (_, origin) = incident["name"].as_str().unwrap().rsplit_once(" from ").unwrap_or_default();
+        json!([origin, incident["findings"].as_array().unwrap().len(), incident["alerts"]])
+    };
+    let incidents = cluster.get(0, "/api/v1/incidents").unwrap();
+    assert_eq!(
+        Value::from_iter(incidents["incidents"].as_array().unwrap().iter().map(describe)),
+        json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 3]]),
+        "{incidents:#}"
+    );
+}
