@@ -23,7 +23,7 @@ test("a collapsed tree keeps the ancestors of the marked process, and every proc
   });
   const kept = (marked: number | null) =>
     keptOf({ processes, alerted: null, complete: true }, marked).map(Number).join("");
-  expect([kept(null), kept(8), kept(16)]).toEqual(["10000000100000001", "11111111100000001", "10000000111111111"]);
+  expect([kept(null), kept(8), kept(16)]).toEqual(["11000001110000011", "11111111110000011", "11000001111111111"]);
 });
 
 test("lines of a process tree continue to the next sibling", () => {

@@ -227,7 +227,7 @@ pub struct QueueItem {
     /// Where it happened.
     pub name: String,
     /// Its findings that are not resolved.
-    pub fingerprints: Vec<String>,
+    pub findings: Vec<IncidentFinding>,
     /// When the cluster accepted the latest alert.
     pub last_seen: String,
 }

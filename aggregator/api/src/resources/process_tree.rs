@@ -99,7 +99,9 @@ impl<'a> Tree<'a> {
     fn depth_first(mut self) -> (Vec<rest::Process>, Vec<usize>) {
         let mut children: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
         self.nodes.iter().enumerate().for_each(|(index, node)| children.entry(node.parent).or_default().push(index));
-        children.values_mut().for_each(|it| it.sort_by_key(|child| Reverse(self.nodes[*child].process.started_at)));
+        children
+            .values_mut()
+            .for_each(|it| it.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child))));
         let (mut processes, mut positions) = (Vec::new(), vec![0; self.nodes.len()]);
         let mut pending = children.remove(&None).unwrap_or_default();
         while let Some(index) = pending.pop() {

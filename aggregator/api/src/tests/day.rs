@@ -233,8 +233,9 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
         );
     }
     for row in items(&day.get("/queue", search).await["findings"]["rows"]) {
-        let is_in_row =
-            |alert: &&Value| items(&row["items"]).iter().any(|it| it["fingerprints"][0] == alert["fingerprint"]);
+        let is_in_row = |alert: &&Value| {
+            items(&row["items"]).iter().any(|it| it["findings"][0]["fingerprint"] == alert["fingerprint"])
+        };
         assert_eq!(row["alerts"], alerts.iter().filter(is_in_row).count(), "{context}");
     }
 }

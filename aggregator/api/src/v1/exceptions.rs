@@ -273,15 +273,16 @@ fn query_of(condition: &str) -> Result<Query, ApiError> {
 fn describe(id: &str, exception: &Exception) -> rest::Exception {
     let Exception { rule, is_correlation, fields, reason, author, proposed_at, accepted_by } = exception;
     let list = |part: fn(&ExceptionField) -> String| json!(Vec::from_iter(fields.iter().map(part)));
-    // JSON is YAML. Values become part of a condition, so they have its quotes too: attackers choose them.
+    // JSON is YAML.
     let text = format!(
         "# {}\n- {}: {}\n  override: {{exceptions: append}}\n  exceptions:\n    - name: tiercel_{id}\n      fields: {}\n      comps: {}\n      values: [{}]\n",
-        format!("{author}: {reason}").replace(|it: char| it.is_control() || it.is_whitespace(), " "),
+        format!("{author}: {reason} ({})", exception.condition())
+            .replace(|it: char| it.is_control() || it.is_whitespace(), " "),
         if *is_correlation { "correlation" } else { "rule" },
         json!(rule),
         list(|it| it.name.to_string()),
         list(|it| it.operator.to_string()),
-        list(|it| quote(&it.value)),
+        list(|it| literal(&it.value)),
     );
     rest::Exception {
         id: id.to_owned(),
@@ -292,5 +293,76 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
         author: author.to_string(),
         proposed_at: rfc3339(*proposed_at),
         accepted_by: accepted_by.as_ref().map(ToString::to_string),
+    }
+}
+
+/// Returns a value as a string in a condition. Attackers choose it, and rule files replace the names of lists even within
+/// quotes, if they are between two of these delimiters.
+fn literal(value: &str) -> String {
+    const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
+    let escape = |text: String, delimiter: char| text.replace(delimiter, &format!("\\x{:02x}", u32::from(delimiter)));
+    if value.matches(DELIMITERS).count() < 2 { quote(value) } else { DELIMITERS.into_iter().fold(quote(value), escape) }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_detection::{Engine, FieldMap, LoadOptions, OutputContext, RuleFile, RuleSet};
+
+    use super::*;
+
+    const RULES: &str = r#"
+        - {list: shells, items: [sh, '"a b"']}
+        - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
+
+    /// Attackers choose the values, and could try to make an analyst's exception wider.
+    #[test]
+    fn rule_file_excludes_exactly_what_was_tested() {
+        let values = [
+            "borg create",
+            r#"x" or proc.name != "y"#,
+            "x') or (proc.name != 'y",
+            r"ends with \",
+            r"\x22 \n",
+            "a shells b",
+            "(shells)",
+            "a=shells,b",
+            "shells b",
+            "a shells",
+            " space ",
+            "a  b",
+            "#c: [d], {e} ${HOME} %proc.name *",
+            "é\u{2028}\u{feff}",
+            "null",
+            "val(proc.name)",
+        ];
+        for value in values {
+            let field = |name: &str, value: &str| ExceptionField {
+                name: name.into(),
+                operator: "=".into(),
+                value: value.into(),
+            };
+            let exception = Exception {
+                rule: "It's: #1".into(),
+                is_correlation: false,
+                fields: vec![field("proc.exepath", "/a"), field("proc.cmdline", value)],
+                reason: "r\n- rule: x\u{2028}- y".into(),
+                author: "ada".into(),
+                proposed_at: UnixMillis(0),
+                accepted_by: None,
+            };
+            let files = [RULES.to_owned(), describe("1", &exception).text];
+            let (rules, report) =
+                RuleSet::load(&files.map(|text| RuleFile { name: "f".into(), text }), &LoadOptions::default());
+            assert_eq!(rules.rules().len(), 1, "{value}: {report:?}");
+            let mut engine = Engine::new(rules, OutputContext::new("".into(), jiff::tz::TimeZone::UTC));
+            let is_excluded = |command: &&str| {
+                let event =
+                    json!({"evt.type": "execve", "proc.exepath": "/a", "proc.name": "a", "proc.cmdline": command});
+                let mut alerts = Vec::new();
+                engine.evaluate_fields(&FieldMap::from_json(event.as_object().unwrap()).unwrap(), &mut alerts);
+                alerts.is_empty()
+            };
+            assert_eq!(Vec::from_iter(values.into_iter().chain(["a"]).filter(is_excluded)), [value]);
+        }
     }
 }

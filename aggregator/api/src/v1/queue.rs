@@ -135,6 +135,12 @@ fn describe(
     let mut rules = Vec::from_iter(newest.findings.iter().map(|(_, finding, _)| finding.rule.to_string()));
     let mut known = HashSet::new();
     rules.retain(|rule| known.insert(rule.clone()));
+    let describe_finding = |(fingerprint, finding, status): &&Entry| rest::IncidentFinding {
+        fingerprint: Fingerprint(*fingerprint).to_string(),
+        rule: finding.rule.to_string(),
+        priority: finding.priority.name().to_owned(),
+        status: status.map(|status| status.name().to_owned()),
+    };
     let describe_item = |item: &Item<'_>| {
         let (fingerprint, finding, _) = item.findings[0];
         let alert_id = latest.get(fingerprint).map_or(finding.latest, |alert| alert.alert_id);
@@ -142,7 +148,7 @@ fn describe(
         rest::QueueItem {
             id: item.incident.map_or(alert_id, |it| it.id).to_string(),
             name: item.incident.map_or(&finding.resource, |it| &it.name).to_string(),
-            fingerprints: unresolved.map(|(fingerprint, ..)| Fingerprint(*fingerprint).to_string()).collect(),
+            findings: unresolved.map(describe_finding).collect(),
             last_seen: rfc3339(item.last_at),
         }
     };

@@ -15,8 +15,7 @@ import { ExceptionOffer, type Proposals } from "./exception-offer";
 /** What an action applies to: the findings that the page shows, and none that have arrived since. */
 export interface Subject {
   name: string;
-  /** An exception needs the rule. */
-  findings: { fingerprint: string; rule?: string }[];
+  findings: { fingerprint: string; rule: string }[];
   /** ID of the incident that gets notes. */
   incident?: string;
   /** From which a silence is derived. */
@@ -172,7 +171,7 @@ function ResolveDialog({ subject }: { subject: Subject }) {
   const [offered, setOffered] = useState<string[]>([]);
   const proposals = useRef<Proposals>(new Map()).current;
   const isExpected = resolution === "benign";
-  const byRule = Map.groupBy(subject.findings, ({ rule }) => rule ?? "");
+  const byRule = Map.groupBy(subject.findings, ({ rule }) => rule);
   const submit = submitWith(async (note, data) => {
     const classification = isExpected && data.has("wrong") ? "false_positive" : resolution;
     if (!(await setStatus(subject, "resolved", { classification, note }))) return false;
@@ -202,21 +201,15 @@ function ResolveDialog({ subject }: { subject: Subject }) {
           <label class="choice-row">
             <input type="checkbox" name="wrong" /> The rule is wrong (false positive)
           </label>
-          {[...byRule].map(([rule, findings]) =>
-            rule ? (
-              <div key={rule}>
-                <label class="choice-row">
-                  <input type="checkbox" checked={offered.includes(rule)} onChange={() => toggle(rule)} /> Propose an
-                  exception{byRule.size > 1 && ` from "${visible(rule)}"`}
-                </label>
-                {offered.includes(rule) && <ExceptionOffer rule={rule} findings={findings} proposals={proposals} />}
-              </div>
-            ) : (
-              <p key="" class="dim">
-                The page of the incident also offers exceptions.
-              </p>
-            ),
-          )}
+          {[...byRule].map(([rule, findings]) => (
+            <div key={rule}>
+              <label class="choice-row">
+                <input type="checkbox" checked={offered.includes(rule)} onChange={() => toggle(rule)} /> Propose an
+                exception{byRule.size > 1 && ` from "${visible(rule)}"`}
+              </label>
+              {offered.includes(rule) && <ExceptionOffer rule={rule} findings={findings} proposals={proposals} />}
+            </div>
+          ))}
         </div>
       )}
       <label class="field">

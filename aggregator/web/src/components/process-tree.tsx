@@ -20,11 +20,14 @@ export function railsOf({ processes }: Tree): boolean[][] {
   return rails;
 }
 
-/** Returns which processes a collapsed tree keeps: those with an alert, and the marked one with its ancestors. */
+/** Returns which processes a collapsed tree keeps. It hides only the middle of chains, and none above the marked one. */
 export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
-  const kept = processes.map(
-    ({ alerts, parent }) => alerts.length > 0 || parent === null || processes.length <= LINES_MAX,
-  );
+  const kept = processes.map(({ alerts, parent }, index) => {
+    const children = processes.filter((other) => other.parent === index);
+    const isService = parent === null || processes[parent]?.parent === null;
+    const isLink = children.length === 1 && children[0]?.alerts.length === 0;
+    return alerts.length > 0 || isService || !isLink || processes.length <= LINES_MAX;
+  });
   for (let index = marked; index !== null; index = processes[index]?.parent ?? null) kept[index] = true;
   // The line that stands for hidden processes must save room.
   return kept.map((isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false));

@@ -96,6 +96,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
 
   test("a click in the timeline marks the process, and one in the tree marks the finding", async () => {
     await open(`${web}, service php-fpm8.2`);
+    expect((await page.locator(".tree").innerText()).match(/php-fpm8.2/g)).toHaveLength(4);
     await page.locator(".steps code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "SSH login key added" }).click();

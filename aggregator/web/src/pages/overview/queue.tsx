@@ -111,11 +111,12 @@ function Empty() {
 }
 
 function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subject {
-  const findings = items.flatMap(({ fingerprints }) => fingerprints.map((fingerprint) => ({ fingerprint })));
+  // Incidents at different times can have the same findings.
+  const findings = [...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values()];
   const [{ id = "", name = "" } = {}] = items;
   if (kind === "incident")
     return { name: items.length > 1 ? plural(items.length, "incident") : name, findings, incident: id };
-  return { name: rule, findings: findings.map((finding) => ({ ...finding, rule })), latest };
+  return { name: rule, findings, latest };
 }
 
 const pageOf = (row: QueueRow, id: string) =>
@@ -171,7 +172,7 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
 }
 
 function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: number; onFocus: () => void }) {
-  const [{ id = "", name = "", fingerprints = [] } = {}] = row.items;
+  const [{ id = "", name = "", findings = [] } = {}] = row.items;
   const isIncident = row.kind === "incident";
   const priority = priorityClass(row.priority);
   const activity = visible(activityOf(row.latest));
@@ -192,7 +193,7 @@ function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: num
           <a class="rule" href={href(page)}>
             {visible(isIncident ? name : (row.rules[0] ?? ""))}
           </a>
-          {isIncident && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={fingerprints.length} />}
+          {isIncident && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
           {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
           {!isIncident && (
             <span class="mono quiet" title={activity}>
@@ -205,7 +206,7 @@ function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: num
       </td>
       <td class="num quiet only-wide">
         {isIncident
-          ? `${plural(fingerprints.length, "finding")}, ${plural(row.tactics.length, "tactic")}`
+          ? `${plural(findings.length, "finding")}, ${plural(row.tactics.length, "tactic")}`
           : plural(row.alerts, "alert")}
       </td>
       <td class="num quiet" title={`Last alert: ${row.last_seen}`}>
