@@ -1,7 +1,5 @@
 //! The scopes of incidents with a real agent and a real SSH server.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::path::Path;
 use std::time::Duration;
 

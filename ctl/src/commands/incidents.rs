@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{Empty, Incident, IncidentDetails, IncidentStatus, Incidents};
+use tiercel_rest::{ChangedFindings, Incident, IncidentDetails, IncidentStatus, Incidents};
 
 use crate::client::Client;
 use crate::output::{Output, optional, warn};
@@ -80,8 +80,8 @@ pub(crate) async fn run(client: &Client, command: &IncidentsCommand, output: &mu
         IncidentsCommand::Reopen(selection) => (selection, "open", None, ""),
     };
     let change = IncidentStatus { status: status.to_owned(), classification, note: note.to_owned() };
-    let changed: Empty = client.post(&format!("{}/status", selection.path()), &change).await?;
-    output.document(&changed, |_| vec![format!("{status}: {}", selection.id)])
+    let changed: ChangedFindings = client.post(&format!("{}/status", selection.path()), &change).await?;
+    output.document(&changed, |changed| changed.rules.iter().map(|rule| format!("{status}: {rule}")).collect())
 }
 
 impl Selection {

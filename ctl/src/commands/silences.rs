@@ -128,7 +128,9 @@ fn table(silences: &[Silence]) -> Table {
         let matchers: Vec<_> = it.matchers.iter().map(|matcher| matcher.text.as_str()).collect();
         let alerts = it.alerts.to_string();
         let matchers = matchers.join(", ");
-        table.row(&[&it.id, &it.status.state, &it.ends_at, &alerts, &it.created_by, &matchers, &it.comment]);
+        let recurs = it.recurrence.as_ref().map(|it| format!(" ({} every {})", it.duration, it.every));
+        let state = format!("{}{}", it.status.state, recurs.unwrap_or_default());
+        table.row(&[&it.id, &state, &it.ends_at, &alerts, &it.created_by, &matchers, &it.comment]);
     }
     table
 }

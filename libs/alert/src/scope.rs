@@ -69,7 +69,8 @@ impl Alert {
         };
         let is_audit = match &*self.source {
             "k8s_audit" => true,
-            "syscall" | "" => false,
+            // The HTTP input names a missing source as falcosidekick does.
+            "syscall" | "syscalls" | "" => false,
             _ => return None,
         };
         // Audit events do not name the owner of a pod, so it is guessed for both.
@@ -168,7 +169,7 @@ mod tests {
     fn other_alerts_have_the_scope_of_their_container_or_host_or_none() {
         let name = |source, fields| scope("agent", source, fields, None).map(|scope| scope.name.to_string());
         assert_eq!(name("syscall", r#""container.name": "db""#).unwrap(), "db on web-3");
-        assert_eq!(name("", "").unwrap(), "web-3");
+        assert_eq!([name("", "").unwrap(), name("syscalls", "").unwrap()], ["web-3"; 2]);
         assert_eq!([name("internal", POD), name("aws_cloudtrail", ""), name("k8s_audit", "")], [None, None, None]);
         assert_ne!(scope("agent", "syscall", POD, None), scope("http_input", "syscall", POD, None));
     }

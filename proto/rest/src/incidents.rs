@@ -63,6 +63,14 @@ pub struct IncidentFinding {
     pub status: Option<String>,
 }
 
+/// The findings that a decision about an incident has changed. Some may have arrived a moment ago.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ChangedFindings {
+    /// The rule of each.
+    pub rules: Vec<String>,
+}
+
 /// An incident as a report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -101,8 +109,8 @@ pub struct TimelineEntry {
     pub alert: Alert,
     /// Their number.
     pub alerts: u64,
-    /// When the cluster accepted the latest one.
-    pub last_seen: String,
+    /// Time of the event of the latest one.
+    pub last_time: String,
     /// The command, and the file or address.
     pub activity: String,
     /// The user, with the login user if that is another one.
@@ -210,7 +218,7 @@ pub struct QueueRow {
     pub alerts: u64,
     /// Receivers whose notification about it is pending or has failed.
     pub undelivered: Vec<String>,
-    /// The latest alert of a finding, if it is in the history.
+    /// The latest alert of a finding, or an example for several incidents, if it is in the history.
     pub latest: Option<Alert>,
     /// The incidents or findings, the latest first. At most 500.
     pub items: Vec<QueueItem>,

@@ -39,8 +39,8 @@ pub use findings::{
     Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent, StreamStatus, View, Views,
 };
 pub use incidents::{
-    Artifact, Artifacts, Incident, IncidentDetails, IncidentFinding, IncidentStatus, Incidents, Notified, Queue,
-    QueueItem, QueueRow, QueueSection, TimelineEntry,
+    Artifact, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding, IncidentStatus, Incidents,
+    Notified, Queue, QueueItem, QueueRow, QueueSection, TimelineEntry,
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification, Notifications, Receiver,

@@ -28,6 +28,8 @@ pub struct Process {
     pub parent: Option<usize>,
     /// Whether processes between `parent` and this one are unknown: an alert names only eight ancestors.
     pub indirect: bool,
+    /// The agent that has reported it.
+    pub agent: String,
     /// Path of the executable.
     pub exe: String,
     /// Name and arguments. A long command line ends with `…`.

@@ -158,6 +158,33 @@ pub(crate) fn new_status(
     }
 }
 
+/// Fails if the status would end the notifications about alerts that the filter of a user hides: the finding of a workload can
+/// have alerts on any host.
+pub(crate) async fn check_reach(
+    api: &Api,
+    filter: Filter,
+    fingerprints: &[u128],
+    status: &NewStatus,
+) -> Result<(), ApiError> {
+    let is_expected =
+        matches!(status, NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive);
+    if !is_expected || filter.conditions.is_empty() {
+        return Ok(());
+    }
+    let now = api.view.now();
+    let counted = search::run(api, Query { filter, ..Query::default() }, move |history, query| {
+        Ok([
+            history.findings(&Query { filter: Filter::default(), ..query.clone() }, now)?,
+            history.findings(query, now)?,
+        ])
+    });
+    let [(all, _), (visible, _)] = counted.await?;
+    let alerts = |counts: &HashMap<u128, FindingCounts>, fingerprint| counts.get(fingerprint).map(|it| it.alerts);
+    let Some(shared) = fingerprints.iter().find(|it| alerts(&visible, it) < alerts(&all, it)) else { return Ok(()) };
+    let message = format!("finding {} also has alerts outside of your scope", Fingerprint(*shared));
+    Err(ApiError::Rejected { message, hint: "a user who sees all of them can resolve it as expected".to_owned() })
+}
+
 /// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
 pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<u128>) -> Vec<u128> {
     let is_resolved = |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));

@@ -58,8 +58,10 @@ pub(crate) async fn within(api: &Api, query: &Query) -> Result<(Vec<Arc<Incident
 /// Returns a record as if it had only the counted alerts; `None` if none of them counts.
 pub(crate) fn narrow(record: &Incident, counts: &IncidentCounts) -> Option<Incident> {
     let mut record = record.clone();
-    record.findings.retain(|finding| counts.fingerprints.contains(&finding.fingerprint));
-    record.has_more_findings &= counts.fingerprints.len() > record.findings.len();
+    record
+        .findings
+        .retain_mut(|it| counts.findings.get(&it.fingerprint).map(|priority| it.priority = *priority).is_some());
+    record.has_more_findings &= counts.findings.len() > record.findings.len();
     record.priority = record.findings.iter().map(|finding| finding.priority).min()?;
     record.places = counts.occurrences.hostnames.iter().map(|name| (name.as_str().into(), Text::default())).collect();
     [record.first_at, record.last_at] = counts.occurrences.times?;

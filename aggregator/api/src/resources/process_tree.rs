@@ -107,12 +107,13 @@ impl<'a> Tree<'a> {
         while let Some(index) = pending.pop() {
             positions[index] = processes.len();
             pending.extend(children.remove(&Some(index)).into_iter().flatten());
-            let Node { process, parent, is_indirect, alerts, .. } = &mut self.nodes[index];
+            let Node { process, alert, parent, is_indirect, alerts } = &mut self.nodes[index];
             processes.push(rest::Process {
                 pid: process.pid,
                 started: (process.started_at.0 > 0).then(|| rfc3339(UnixMillis(process.started_at.0 / 1_000_000))),
                 parent: parent.map(|parent| positions[parent]),
                 indirect: *is_indirect,
+                agent: alert.sender.name.to_string(),
                 exe: process.exe_path.to_string(),
                 command: process.command_line.to_string(),
                 user: process.user.to_string(),

@@ -316,8 +316,20 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     assert_eq!(queue["acknowledged"]["rows"][0]["items"][0]["name"], "shop/checkout");
 }
 
-/// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and one
-/// with only the program and one further field.
+#[actix_web::test]
+async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
+    let mut day = Day::new(seeds().start, 1_000);
+    let of_probes = day.get("/findings", &[("condition", "proc.name = probe"), ("since", "2days")]).await;
+    let finding = &of_probes["findings"][0];
+    let resolve = json!({"fingerprints": [finding["fingerprint"]], "status": "resolved", "classification": "benign"});
+    day.limit_to(&format!("hostname = {}", finding["hostnames"][0]));
+    assert_eq!(day.post("/findings/status", resolve.clone()).await.0, StatusCode::CONFLICT);
+    day.limit_to("k8s.ns.name = kube-system");
+    assert_eq!(day.post("/findings/status", resolve).await.0, StatusCode::OK);
+}
+
+/// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and the
+/// widest one.
 #[actix_web::test]
 async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {
@@ -344,15 +356,7 @@ async fn no_proposed_exception_matches_an_attack() {
         assert_eq!(resolved.await.0, StatusCode::OK);
         let mut rejected = 0;
         for fingerprints in activities.values() {
-            let wide = [
-                "fd.name",
-                "fs.path.written",
-                "container.image.repository",
-                "k8s.ns.name",
-                "proc.cmdline",
-                "proc.pname",
-                "user.loginname",
-            ];
+            let wide = ["k8s.ns.name", "proc.cmdline", "proc.pname", "user.name", "user.loginname"];
             for without in [&[][..], &wide] {
                 let (status, body) = day
                     .post("/exceptions", json!({"fingerprints": fingerprints, "without": without, "reason": "r"}))
@@ -390,9 +394,11 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
         text(&one["rejection"]).contains("not resolved as expected") && !items(&one["conflicts"]).is_empty(),
         "{one}"
     );
-    let (_, parent) =
-        day.post("/exceptions/preview", json!({"fingerprints": fingerprints, "without": ["proc.exepath"]})).await;
-    assert!(text(&parent["rejection"]).contains("needs the path of the executable"), "{parent}");
+    for without in [&["proc.exepath"][..], &["fd.name", "proc.cmdline"]] {
+        let (_, wide) =
+            day.post("/exceptions/preview", json!({"fingerprints": fingerprints, "without": without})).await;
+        assert!(text(&wide["rejection"]).contains("needs the path of the executable"), "{wide}");
+    }
     let proposal = json!({"fingerprints": fingerprints, "reason": "backup\n- rule: x"});
     assert_eq!(day.post("/exceptions/preview", proposal.clone()).await.1["rejection"], Value::Null);
     assert_eq!(day.post("/exceptions", proposal.clone()).await.0, StatusCode::CONFLICT);

@@ -24,24 +24,22 @@ use crate::{Api, ApiError};
 /// Who acts. An exception needs one of them, because a process chooses its name, and an attacker has parents and users too.
 const SUBJECTS: [&str; 2] = ["proc.exepath", "ka.user.name"];
 
-/// What else an exception tests: the object, the workload, and the circumstances.
-const OTHERS: [&str; 15] = [
+/// What it does, or in which image. An exception needs one of them too: with only a user, it could permit any shell.
+const OBJECTS: [&str; 10] = [
     "fd.name",
     "fs.path.written",
     "fs.path.removed",
     "fd.sip",
     "proc.script",
+    "proc.cmdline",
     "ka.target.namespace",
     "ka.target.name",
     "ka.target.pod.name",
-    "ka.verb",
     "container.image.repository",
-    "k8s.ns.name",
-    "proc.cmdline",
-    "proc.pname",
-    "user.name",
-    "user.loginname",
 ];
+
+/// What else an exception tests.
+const CIRCUMSTANCES: [&str; 5] = ["ka.verb", "k8s.ns.name", "proc.pname", "user.name", "user.loginname"];
 
 /// Only alerts of correlations have it.
 const STEPS: &str = "correlation.steps";
@@ -147,7 +145,8 @@ async fn derive(
     }
     api.operations.catch_up().await?;
     let texts: Vec<String> = own.iter().map(|it| Fingerprint(*it).to_string()).collect();
-    let fields = ["rule", STEPS].into_iter().chain(SUBJECTS).chain(OTHERS).map(str::to_owned).collect();
+    let fields =
+        ["rule", STEPS].into_iter().chain(SUBJECTS).chain(OBJECTS).chain(CIRCUMSTANCES).map(str::to_owned).collect();
     let wanted = FacetQuery { fields, top: VALUES_MAX, ..FacetQuery::default() };
     let query = query_of(&format!("fingerprint in ({})", texts.join(",")))?;
     let rest::Facets { alerts, facets, .. } =
@@ -218,9 +217,10 @@ fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
 /// Searches the history for what the exception would remove. The `own` findings may still be open.
 async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
-    if exception.fields.len() < 2 || !exception.fields.iter().any(|field| SUBJECTS.contains(&&*field.name)) {
+    let has_one_of = |names: &[&str]| exception.fields.iter().any(|field| names.contains(&&*field.name));
+    if !has_one_of(&SUBJECTS) || !has_one_of(&OBJECTS) {
         let rejection = "an exception needs the path of the executable (`proc.exepath` in the output of the rule) or the \
-                         Kubernetes user, and a further field that all alerts have in common";
+                         Kubernetes user, and a file, an address, a command or an image that all alerts have in common";
         return Ok(rest::ExceptionPreview {
             rule,
             rejection: Some(rejection.to_owned()),

@@ -12,8 +12,8 @@ use crate::auth::Sender;
 use crate::resources::alerts::{alert_json, tree_id};
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{
-    Entry, Order, count_within, describe, idle_timeout_ms, new_status, parse_fingerprint, parse_status, read_latest,
-    select, sort_by, undelivered,
+    Entry, Order, check_reach, count_within, describe, idle_timeout_ms, new_status, parse_fingerprint, parse_status,
+    read_latest, select, sort_by, undelivered,
 };
 use crate::resources::position::Position;
 use crate::resources::search::{self, STOPPING};
@@ -96,6 +96,7 @@ pub(crate) async fn set_status(
     let fingerprints = fingerprints.iter().map(|text| parse_fingerprint(text)).collect::<Result<Vec<_>, _>>()?;
     check_findings(&api, &principal, &fingerprints).await?;
     let new_status = new_status(&status, classification, note, idle_timeout_ms(idle_timeout.as_deref())?)?;
+    check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
     apply_user_action(&api, &principal, UserAction::SetStatus { fingerprints, status: new_status }).await?;
     tracing::info!(status, author = %principal.author, "status of findings changed");
     Ok(web::Json(rest::Empty {}))

@@ -61,7 +61,7 @@ pub(crate) async fn show(
         for row in rows(items(&waiting, &entries, &members)) {
             sections[if row[0].status == Acknowledged { 2 } else { usize::from(row[0].incident.is_none()) }].push(row);
         }
-        let shown = sections.iter().flat_map(|rows| rows.iter().take(ROWS_MAX)).filter(|row| row[0].incident.is_none());
+        let shown = sections.iter().flat_map(|rows| rows.iter().take(ROWS_MAX)).filter(|row| has_example(row));
         let alerts = findings::read_latest(&api, shown.map(|row| row[0].findings[0]), &latest);
         let undelivered = findings::undelivered(&api);
         let [incidents, findings, acknowledged] = sections.map(|rows| rest::QueueSection {
@@ -118,6 +118,11 @@ fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
     rows
 }
 
+/// The name of a single incident says enough.
+fn has_example(row: &Row<'_>) -> bool {
+    row.len() > 1 || row[0].incident.is_none()
+}
+
 fn priority(row: &Row<'_>) -> Priority {
     row.iter().map(|item| item.priority).min().unwrap_or(Priority::Debug)
 }
@@ -167,7 +172,7 @@ fn describe(
         last_seen: rfc3339(newest.last_at),
         alerts: row.iter().map(|item| item.incident.map_or(item.findings[0].1.alerts, |it| it.alerts)).sum(),
         undelivered: receivers.into_iter().cloned().collect(),
-        latest: latest.get(&newest.findings[0].0).filter(|_| newest.incident.is_none()).map(alerts::describe),
+        latest: latest.get(&newest.findings[0].0).filter(|_| has_example(row)).map(alerts::describe),
         items: row.iter().take(ITEMS_MAX).map(describe_item).collect(),
         total: row.len(),
     }

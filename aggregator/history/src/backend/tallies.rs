@@ -1,6 +1,6 @@
 //! Counts alerts by finding, by incident, and by the things that occur in them.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Priority, Tactics};
@@ -32,7 +32,8 @@ pub struct FindingCounts {
 #[derive(Debug, Clone, Default)]
 pub struct IncidentCounts {
     pub occurrences: Occurrences,
-    pub fingerprints: HashSet<u128>,
+    /// The most severe priority of each finding.
+    pub findings: HashMap<u128, Priority>,
     pub tactics: Tactics,
 }
 
@@ -104,9 +105,10 @@ pub(super) fn incidents(
     query: &Query,
 ) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
     let mut found: FxHashMap<AlertId, IncidentCounts> = FxHashMap::default();
-    let names = [INCIDENT, FINGERPRINT, "hostname", TACTIC];
+    let names = [INCIDENT, FINGERPRINT, "hostname", TACTIC, "priority"];
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
-        let [incidents, fingerprints, hosts, tactics] = names.map(|name| part.column(name));
+        let [incidents, fingerprints, hosts, tactics, numbers] = names.map(|name| part.column(name));
+        let priorities = priorities(&numbers);
         let (ids, id_of) = by_row(&incidents, |texts| texts.concat().parse::<AlertId>().ok());
         let (hostnames, host_of) = by_row(&hosts, |texts| texts.concat());
         let (tactics, tactics_of) = by_row(&tactics, |texts| Tactics::of(texts.iter().map(String::as_str)));
@@ -117,7 +119,10 @@ pub(super) fn incidents(
             };
             let counts = found.entry(id).or_default();
             counts.occurrences.add(part.alerts(row), part.ends(row), &hostnames[host_of(row)]);
-            counts.fingerprints.extend(keys[fingerprints.numbers[row as usize] as usize]);
+            if let Some(key) = keys[fingerprints.numbers[row as usize] as usize] {
+                let priority = Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
+                counts.findings.entry(key).and_modify(|it| *it = priority.min(*it)).or_insert(priority);
+            }
             counts.tactics = counts.tactics.union(tactics[tactics_of(row)]);
         }
     })?;

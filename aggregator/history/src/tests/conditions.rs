@@ -280,7 +280,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     assert!(!findings.is_empty() && !incidents.is_empty() && !things.is_empty());
     let alerts = backend.alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest))).unwrap();
     let incidents = incidents.into_iter().map(|(id, it)| {
-        format!("{:?}", (id, it.occurrences, it.tactics, std::collections::BTreeSet::from_iter(it.fingerprints)))
+        format!("{:?}", (id, it.occurrences, it.tactics, std::collections::BTreeMap::from_iter(it.findings)))
     });
     let mut lines = Vec::from_iter(incidents);
     lines.extend(findings.iter().map(|it| format!("{it:?}")));

@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, Priority, Text};
-use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
+use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
 use uuid::Uuid;
 
 pub(crate) use filters::{shorten, word};
@@ -86,6 +86,12 @@ impl Message {
         let alert = document::as_alert(notification);
         let document = parse(&document::render(notification));
         let subject = wording::title(notification, &alert);
+        // The summary of a reply lists its findings, so the details are those of the one in its title.
+        let headline = match (&notification.content, &notification.incident) {
+            (Content::Group(group), Some(_)) => wording::headline(group).and_then(|spread| spread.example.as_ref()),
+            _ => None,
+        };
+        let details = headline.map_or(&*alert, |finding| &finding.alert);
         Self {
             title: format!("{subject}{}", count(notification, &document)),
             subject,
@@ -95,8 +101,8 @@ impl Message {
                 .as_ref()
                 .map(|it| format!("What to do: {}", shorten(it, ADVICE_CHARS_MAX)))
                 .unwrap_or_default(),
-            text: alert.output.to_string(),
-            fields: fields(&alert, &document),
+            text: details.output.to_string(),
+            fields: fields(details, &document),
             key: document::key(notification),
             color: color(alert.priority),
             link: external_url.map(|url| links::web_ui(url, notification, &alert)),
@@ -251,7 +257,7 @@ impl Alerts {
 
 #[cfg(test)]
 mod tests {
-    use tiercel_state::{Content, Sender, SenderKind};
+    use tiercel_state::{Sender, SenderKind};
 
     use super::*;
     use crate::examples;

@@ -1,5 +1,6 @@
 //! The first lines of a message, for somebody who was asleep: what has happened, where, and who did it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tiercel_alert::Alert;
@@ -19,9 +20,12 @@ const LINES_MAX: usize = 8;
 pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
     let (priority, rule) = (alert.priority.name(), &alert.rule);
     let on = |place: &str| if place.is_empty() { String::new() } else { format!(" on {place}") };
-    match (&notification.content, &notification.incident) {
+    let title = match (&notification.content, &notification.incident) {
         (Content::Group(group), Some(thread)) => {
-            format!("{priority}: {} more findings in {}", group.findings_len(), thread.record.name)
+            let rule = headline(group).map_or(&**rule, |spread| &spread.rule);
+            let more = group.findings_len().saturating_sub(1);
+            let more = if more == 0 { String::new() } else { format!(", and {more} more") };
+            format!("{priority} incident in {}: {rule}{more}", thread.record.name)
         }
         (Content::Group(group), None) if alert.hostname.is_empty() && group.resources().len() > 1 => {
             format!("{priority}: {rule} on {} resources", group.resources().len())
@@ -30,7 +34,13 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
             format!("{priority}: {rule} in {}", finding.resource)
         }
         _ => format!("{priority}: {rule}{}", on(&alert.hostname)),
-    }
+    };
+    one_line(&title)
+}
+
+/// Returns the latest of the most severe findings: the first ones often repeat the rule of the thread.
+pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
+    group.spreads.iter().max_by_key(|spread| Reverse(spread.priority))
 }
 
 /// Returns who did what: two sentences about a finding, or a line for each finding of a group.
@@ -38,7 +48,9 @@ pub(super) fn summary(notification: &Notification) -> String {
     match &notification.content {
         Content::Finding(finding) => {
             let record = notification.incident.as_ref().map(|thread| &thread.record).filter(|it| it.is_incident());
-            let incident = record.map(|it| format!(" Part of an incident with {} findings.", it.findings.len()));
+            let incident = record.map(|it| {
+                format!(" Part of an incident with {} findings, up to {}.", it.findings.len(), it.priority.name())
+            });
             format!("{} {}{}", action(&finding.alert), place(finding), incident.unwrap_or_default())
         }
         Content::Group(group) => list(group, notification.incident.is_some()),
@@ -81,7 +93,7 @@ fn list(group: &FindingGroup, is_one_incident: bool) -> String {
         let place = match alert.and_then(|alert| Some((alert.pod()?.1, &alert.hostname))) {
             Some((pod, hostname)) if is_one_incident => format!(" in pod {} on {}", value(pod), value(hostname)),
             _ if is_one_incident => String::new(),
-            _ => format!(" on {}", shorten(&one_line(&names(resources.keys().map(|it| &**it))), COMMAND_CHARS_MAX)),
+            _ => format!(" ({})", shorten(&one_line(&names(resources.keys().map(|it| &**it))), COMMAND_CHARS_MAX)),
         };
         format!("• {}{activity}{place}", value(rule))
     };

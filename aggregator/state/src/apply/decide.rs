@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tiercel_alert::{Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
+use uuid::Uuid;
 
 use crate::delivery::groups::{GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
@@ -43,12 +44,22 @@ impl State {
             Some(outcome) => (outcome, 1),
             None => self.see(id, &alert, record.as_ref(), policy, effects),
         };
-        let format = self.format();
-        self.counters.tracked_findings_evicted += self.tracked_findings.count(id, &alert, &outcome, self.now, format);
+        // Whoever works on the attack has to know that it has spread.
+        if matches!(outcome, AlertOutcome::Acknowledged { .. }) && record.as_ref().is_some_and(|it| it.is_new_place) {
+            self.gather_further_place(id, &alert, record.as_ref(), false);
+        }
+        let is_partial = matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
+        self.counters.tracked_findings_evicted +=
+            self.tracked_findings.count(id, &alert, &outcome, is_partial, (self.now, self.membership.format()));
         let number = self.counters.accepted;
         alert.processes = processes;
         let incident = record.map(|record| record.id);
         effects.push(Effect::Record(Record { id, number, received_at: self.now, alert, outcome, seen, incident }));
+    }
+
+    pub(super) fn is_for_some_hosts(&self, silence: Uuid) -> bool {
+        self.format() >= INCIDENTS_FORMAT
+            && self.silences.get(silence).is_some_and(|it| !it.matchers.include_all_hosts())
     }
 
     fn add_to_record(

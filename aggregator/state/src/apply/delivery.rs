@@ -145,6 +145,7 @@ impl State {
             if let (Some(message), Content::Finding(finding)) = (message, &mut content) {
                 finding.duplicates = self.alerts_in(message).saturating_sub(1);
             }
+            self.raise_priority(row, &mut content);
             content
         });
         Some(content.map(|content| Notification {
@@ -271,7 +272,8 @@ impl State {
 
     /// Cancels pending notifications that are silenced now. Claimed ones may already be on their way.
     pub(super) fn cancel_silenced(&mut self) {
-        let (cancelled, suppressed) = self.groups.cancel(&self.silences, &self.tracked_findings, self.now);
+        let (cancelled, suppressed) =
+            self.groups.cancel(|content| content.cancel(&self.silences, &self.tracked_findings, self.now));
         self.counters.routed_cancelled += cancelled;
         suppressed.iter().for_each(|(receiver, fingerprint)| self.findings.unmark_notified(*fingerprint, receiver));
         let mut were_counted = cancelled > suppressed.len() as u64;

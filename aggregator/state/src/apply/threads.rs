@@ -1,7 +1,8 @@
 //! Threads: one conversation with a receiver about an incident.
 //!
 //! A thread begins with an ordinary message about one finding, its *root*. Further findings are collected in a group, whose
-//! notifications are replies. A more severe finding begins another thread, because a reply wakes nobody.
+//! notifications are replies. A reply wakes nobody, so a more severe finding begins another thread, and after an acknowledgement
+//! an equally severe one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::collections::expiring::Expiring;
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::routing::route::hash;
 use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
-use crate::{Decision, Grouping, IncidentThread, State, StoredAlert};
+use crate::{Content, Decision, Grouping, IncidentThread, State, StoredAlert};
 
 /// Delay of the first reply: most attacks are scripts that take a few seconds.
 const WAIT_MS: u64 = 30_000;
@@ -74,7 +75,14 @@ impl State {
         let record = record.filter(|record| record.labels.receivers.contains(receiver))?;
         let key = group_key(record.id, receiver);
         let latest = *self.threads.latest.get(key, self.now)?;
-        let is_closed = matches!(self.decision(latest.root), Some(Decision::Resolved(_)));
+        let is_closed = match self.decision(latest.root) {
+            Some(Decision::Resolved(_)) => true,
+            // A pager stays silent for what is acknowledged, and that may be noise which shares its host with an attack.
+            Some(Decision::Acknowledged(_)) => {
+                alert.priority == latest.priority && self.decision(alert.fingerprint).is_none()
+            }
+            None => false,
+        };
         // That updates the message, as without a thread.
         let repeats_root = latest.root == alert.fingerprint && !record.is_new_place;
         if alert.priority < latest.priority || is_closed || repeats_root {
@@ -121,6 +129,15 @@ impl State {
         }
     }
 
+    /// Takes resolved findings out of the replies that are not due yet: a reply would open the incident of a pager again.
+    pub(super) fn cancel_replies(&mut self, fingerprints: &[u128]) {
+        let (cancelled, _) = self.groups.cancel(|content| match self.threads.latest.get(content.key, self.now) {
+            Some(_) => content.remove(fingerprints),
+            None => Vec::new(),
+        });
+        self.counters.routed_cancelled += cancelled;
+    }
+
     /// Describes the thread that a notification begins, updates or replies to.
     pub(super) fn thread_of(&self, row: &Row) -> Option<IncidentThread> {
         let (root, id, is_reply) = match &row.content {
@@ -133,6 +150,15 @@ impl State {
             PendingContent::RateLimitSummary(_) | PendingContent::GroupUpdate(_) => return None,
         };
         Some(IncidentThread { root, is_reply, record: Arc::clone(self.incidents.get(id)?) })
+    }
+
+    /// Gives a reply the priority of its thread: it must not make the incident of a pager less severe.
+    pub(super) fn raise_priority(&self, row: &Row, content: &mut Content) {
+        if let (PendingContent::Group(pending), Content::Group(group)) = (&row.content, content)
+            && let Some(thread) = self.threads.latest.get(pending.key, self.now)
+        {
+            group.priority = group.priority.min(thread.priority);
+        }
     }
 
     /// Adds the findings of a delivered reply to its thread.

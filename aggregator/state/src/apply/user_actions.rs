@@ -36,7 +36,10 @@ impl State {
                 self.silences.end(id, now)?;
                 Change::new("expire silence", id, before.unwrap_or_default(), "")
             }
-            UserAction::SilenceFindings { silence, fingerprints } => {
+            UserAction::SilenceFindings { silence, mut fingerprints } => {
+                if self.is_for_some_hosts(silence) {
+                    fingerprints.retain(|fingerprint| !self.tracked_findings.is_on_several_hosts(*fingerprint));
+                }
                 self.tracked_findings.silence(silence, &fingerprints);
                 // The silence has an entry in the audit log.
                 return Ok(());
@@ -132,6 +135,9 @@ impl State {
         }
         if changed.is_empty() {
             return Err(UserActionError::Unknown);
+        }
+        if matches!(status, NewStatus::Resolved { .. }) {
+            self.cancel_replies(fingerprints);
         }
         let (action, note) = match status {
             NewStatus::Open => ("reopen findings", String::new()),

@@ -180,20 +180,16 @@ impl Groups {
         groups.filter_map(|group| Some((group.receiver.clone(), group.gathered.take()?))).collect()
     }
 
-    /// Removes silenced findings. Returns their number, and the affected pairs of receiver and finding.
-    pub(crate) fn cancel(
-        &mut self,
-        silences: &Silences,
-        known: &TrackedFindings,
-        now: UnixMillis,
-    ) -> (u64, Vec<(Text, u128)>) {
+    /// Lets `remove` take findings out of what each group has gathered. Returns their number, and the affected pairs of receiver
+    /// and finding.
+    pub(crate) fn cancel(&mut self, remove: impl Fn(&mut GroupContent) -> Vec<u128>) -> (u64, Vec<(Text, u128)>) {
         let mut cancelled = 0;
         let mut suppressed = Vec::new();
         for group in self.by_key.values_mut() {
             let Some(content) = &mut group.gathered else { continue };
             let findings = content.findings_len();
             let bytes = content.bytes();
-            for fingerprint in content.cancel(silences, known, now) {
+            for fingerprint in remove(content) {
                 group.notified.remove(fingerprint);
                 suppressed.push((group.receiver.clone(), fingerprint));
             }
@@ -380,6 +376,14 @@ impl GroupContent {
             self.omitted = 0;
         }
         fingerprints
+    }
+
+    /// Removes these findings, and returns those that it had.
+    pub(crate) fn remove(&mut self, fingerprints: &[u128]) -> Vec<u128> {
+        let removed: Vec<u128> = self.fingerprints().filter(|it| fingerprints.contains(it)).collect();
+        self.findings.retain(|finding| !removed.contains(&finding.alert.fingerprint));
+        self.others.retain(|fingerprint, _| !removed.contains(fingerprint));
+        removed
     }
 
     /// Whether a silence covers part of the content, or may cover it.

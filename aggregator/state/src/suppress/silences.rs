@@ -169,7 +169,7 @@ impl Matchers {
     }
 
     /// Whether the matchers test only what the alerts of a finding have in common on all hosts.
-    fn include_all_hosts(&self) -> bool {
+    pub(crate) fn include_all_hosts(&self) -> bool {
         const COMMON: [&str; 5] = ["rule", "priority", "source", "tags", "k8s.ns.name"];
         self.0.iter().all(|matcher| COMMON.contains(&matcher.parts().0))
     }

@@ -137,7 +137,7 @@ fn findings_without_need_for_attention_are_evicted_first() {
     let outcome = AlertOutcome::NoRoute;
     let count = |findings: &mut crate::triage::findings::TrackedFindings, fingerprint: u128, priority| {
         let alert = StoredAlert { fingerprint, priority, ..alert("a", "none") };
-        findings.count(direct_id(&alert, Sequence(0)), &alert, &outcome, UnixMillis(1_000), 3)
+        findings.count(direct_id(&alert, Sequence(0)), &alert, &outcome, false, (UnixMillis(1_000), 3))
     };
     for number in 0..100_000 {
         let priority = if number % 10 == 0 { Priority::Notice } else { Priority::Error };

@@ -162,19 +162,84 @@ fn message_is_resolved_with_the_last_of_its_findings() {
 }
 
 #[test]
-fn reply_that_follows_the_resolution_does_not_leave_the_pager_open() {
+fn resolved_findings_leave_a_waiting_reply() {
     check(
-        "0s direct s/a@pager s/b@pager
-        10s resolve a true_positive
+        "0s direct s/a@pager s/b@pager s/c@pager t/d@pager t/e@pager
         10s resolve b true_positive
+        10s resolve d true_positive
+        10s resolve e true_positive
         30s tick",
         expect![[r#"
             0s pager: message: a on web-1
-            10s pager: update Resolved: a on web-1
-            30s pager: reply to a (m2): b on web-1
-            30s pager: update Resolved: a on web-1
+            0s pager: message: d on web-1
+            10s pager: update Resolved: d on web-1
+            30s pager: reply to a (m1): c on web-1
         "#]],
     );
+}
+
+#[test]
+fn equally_severe_finding_wakes_somebody_after_an_acknowledgement() {
+    check(
+        "0s direct s/a@pager
+        1s acknowledge a 600
+        2s direct s/n_@pager s/b@pager s/c@pager
+        32s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            1s pager: update Acknowledged: a on web-1
+            2s pager: message: b on web-1
+            32s pager: reply to b (m3): c n
+        "#]],
+    );
+}
+
+#[test]
+fn acknowledged_attack_that_reaches_another_host_is_a_reply() {
+    check(
+        "0s direct s/a@pager
+        1s acknowledge a 600
+        2s direct s/a@pager s/a+=web-2@pager
+        32s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            1s pager: update Acknowledged: a on web-1
+            32s pager: reply to a (m2): a+=web-2 on web-2 on web-2
+            32s pager: update Acknowledged: a on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn attack_returns_even_with_a_notice() {
+    check(
+        "0s direct s/a@none s/n_@none
+        1s resolve a true_positive
+        1s resolve n true_positive
+        1s incidents
+        2s direct s/n_@none
+        2s incidents",
+        expect![[r#"
+            1s incident s: resolved, 2 findings, 2 alerts
+            2s incident s: open, 2 findings, 3 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn silence_for_one_host_does_not_hide_the_findings_of_another() {
+    let mut state = new_state();
+    let at = UnixMillis(0);
+    state.apply(command(at, "direct", &["s/a@none", "s/a+=web-2@none", "s/b+=web-2@none"]));
+    state.apply(command(at, "silence", &["1", "0", "99", "hostname=web-2"]));
+    let silence = state.silences().next().unwrap().id;
+    let action = UserAction::SilenceFindings { silence, fingerprints: ["a", "b"].map(fingerprint).into() };
+    let alerts = command(at, "direct", &["s/a+=web-2@none", "s/b+=web-2@none"]);
+    for command in [Command::UserAction { at, author: ada(), action }, alerts] {
+        state.apply(command);
+        let status = |name| state.status_of(state.tracked_finding(fingerprint(name)).unwrap(), at).unwrap().name();
+        assert_eq!(["a", "b"].map(status), ["open", "silenced"]);
+    }
 }
 
 #[test]
@@ -321,4 +386,16 @@ fn recurring_silence_is_active_only_in_its_periods() {
     let states =
         [104, 105, 114, 115, 205, 305].map(|at| state.silences().next().unwrap().state(UnixMillis(at * 1000)).name());
     assert_eq!(states, ["pending", "active", "active", "pending", "active", "expired"]);
+}
+
+#[test]
+fn reply_has_the_priority_of_its_thread() {
+    let mut state = new_state();
+    state.apply(command(UnixMillis(0), "direct", &["s/a^@pager", "s/b_@pager", "s/c_@pager"]));
+    state.apply(command(UnixMillis(30_000), "tick", &[]));
+    let content = |id| state.notification(NotificationId(id)).unwrap().unwrap().content;
+    let (Content::Finding(root), Content::Group(reply)) = (content(1), content(2)) else {
+        panic!("{}", state.render())
+    };
+    assert_eq!((reply.priority, reply.spreads[0].priority), (root.alert.priority, Priority::Notice));
 }

@@ -313,8 +313,8 @@ impl TrackedFinding {
         id: AlertId,
         alert: &StoredAlert,
         outcome: &AlertOutcome,
-        now: UnixMillis,
-        format: u32,
+        is_partial: bool,
+        (now, format): (UnixMillis, u32),
     ) -> bool {
         let is_worse = alert.priority < self.priority;
         shift(&mut self.trend, self.last_at, now);
@@ -357,6 +357,7 @@ impl TrackedFinding {
         if reopens {
             self.decision = None;
         }
+        let silence = if is_partial && self.hostnames.len() > 1 { self.silence } else { silence };
         let is_changed = reopens || is_worse || self.silence != silence;
         self.silence = silence;
         is_changed
@@ -438,14 +439,15 @@ impl TrackedFindings {
         }
     }
 
-    /// Counts an alert, and returns how many other findings were evicted for it.
+    /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says that a silence for some hosts
+    /// has matched it, which must not hide the finding if it has others.
     pub(crate) fn count(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
         outcome: &AlertOutcome,
-        now: UnixMillis,
-        format: u32,
+        is_partial: bool,
+        (now, format): (UnixMillis, u32),
     ) -> u64 {
         let fingerprint = alert.fingerprint;
         let is_new = self.by_fingerprint.get(fingerprint).is_none();
@@ -454,7 +456,7 @@ impl TrackedFindings {
             self.by_fingerprint.insert(fingerprint, Arc::new(TrackedFinding::new(id, alert, now)));
         }
         let finding = self.by_fingerprint.get_mut(fingerprint).expect("it was inserted");
-        if Arc::make_mut(finding).count(id, alert, outcome, now, format) || is_new {
+        if Arc::make_mut(finding).count(id, alert, outcome, is_partial, (now, format)) || is_new {
             self.record_change(fingerprint);
         }
         evicted

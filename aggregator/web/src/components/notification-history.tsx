@@ -108,7 +108,7 @@ function Delivery({ notification }: { notification: AlertNotification }) {
       <i class={state === "delivered" ? "" : "off"}>{state === "delivered" ? "✓" : state === "failed" ? "✕" : "…"}</i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
-        {about && `, ${visible(about)}`}
+        {about && `, ${about.startsWith("group incident=") ? "in a reply about its incident" : visible(about)}`}
         {last?.error && <code class="bad"> {visible(last.error)}</code>}
       </span>
       <span class="latency">

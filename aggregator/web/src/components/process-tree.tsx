@@ -44,6 +44,7 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
   const [isFull, setFull] = useState(false);
   const rails = railsOf(tree);
   const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
+  const hasSeveralHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
   let user = "";
   return (
     <ol class="tree" tabIndex={0} aria-label="Processes">
@@ -70,6 +71,7 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
             <span class="command" title={visible(process.command || process.exe)}>
               {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
               {visible(process.command || process.exe)}
+              {process.parent === null && hasSeveralHosts && <span class="dim"> on {visible(process.agent)}</span>}
             </span>
             {process.alerts.map((alert) => (
               <a

@@ -104,7 +104,7 @@ function TypedRange() {
       }}
     >
       <label class="field">
-        <span>From ({zoneName()})</span>
+        <span>From (time of receipt, {zoneName()})</span>
         <input type="datetime-local" required value={start} onInput={(event) => setStart(event.currentTarget.value)} />
       </label>
       <label class="field">

@@ -84,7 +84,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       /xmrig first seen, only here/,
     ],
     [login, /as root, in a login of carol from 192.0.2.7/, /ld.so.preload written, first seen, only here/],
-    ["shop/checkout", /Began in sh as app/, new RegExp(`198.51.100.7:4444 (first seen|since .*), also on ${web}`)],
+    [
+      "shop/checkout",
+      /Began in sh as app/,
+      new RegExp(`198.51.100.7:4444 (first seen, later|since .*,) also on ${web}`),
+    ],
   ])("one click says how %s began, who did it, and what it touched", async (name, origin, touched) => {
     await open(name);
     const text = await page.getByRole("main").innerText();
@@ -97,10 +101,10 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   test("a click in the timeline marks the process, and one in the tree marks the finding", async () => {
     await open(`${web}, service php-fpm8.2`);
     expect((await page.locator(".tree").innerText()).match(/php-fpm8.2/g)).toHaveLength(4);
-    await page.locator(".steps code", { hasText: "uname -a" }).click();
+    await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "SSH login key added" }).click();
-    expect(await page.locator(".steps .marked").innerText()).toContain("authorized_keys");
+    expect(await page.locator(".entries .marked").innerText()).toContain("authorized_keys");
   });
 
   test("one decision covers an incident, on its page and on the command line", async () => {
@@ -109,7 +113,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.keyboard.press("n");
     await page.getByRole("dialog").getByRole("textbox").fill("Host isolated, ticket 4711");
     await page.getByRole("button", { name: "Add note" }).click();
-    await page.locator(".steps").getByText("Host isolated").waitFor();
+    await page.locator(".entries").getByText("Host isolated").waitFor();
     await page.keyboard.press("a");
     await page.getByText("Acknowledged by analyst").waitFor();
     await page.getByText("Export", { exact: true }).click();
@@ -179,7 +183,7 @@ test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { time
   };
   for (let round = 0; round < 40; round++) {
     await load("Overview", "/", { queue: ".queue tr", chart: ".over-time figcaption" });
-    await load("Incident", links[round % links.length] ?? "", { timeline: ".steps li", artifacts: ".artifacts dd" });
+    await load("Incident", links[round % links.length] ?? "", { timeline: ".entries li", artifacts: ".artifacts dd" });
   }
   for (const [name, all] of Object.entries(times)) {
     const [median, p95] = [0.5, 0.95].map((part) =>

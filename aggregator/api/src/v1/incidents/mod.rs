@@ -17,7 +17,7 @@ use self::markdown::Markdown;
 use self::report::Report;
 use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{UNTIL_RESOLVED_MS, new_status, parse_status, unresolved};
+use crate::resources::findings::{UNTIL_RESOLVED_MS, check_reach, new_status, parse_status, unresolved};
 use crate::resources::incidents::{self, describe};
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -105,7 +105,7 @@ pub(crate) async fn set_status(
     principal: Sender,
     id: web::Path<String>,
     posted: web::Json<rest::IncidentStatus>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+) -> Result<web::Json<rest::ChangedFindings>, ApiError> {
     let rest::IncidentStatus { status, classification, note } = posted.into_inner();
     let new_status = new_status(&status, classification, note, UNTIL_RESOLVED_MS)?;
     api.operations.catch_up().await?;
@@ -120,9 +120,14 @@ pub(crate) async fn set_status(
         let hint = "reopen it first: `tiercelctl incidents reopen`".to_owned();
         return Err(ApiError::Rejected { message: "the incident is already resolved".to_owned(), hint });
     }
+    check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
+    let mut rules = Vec::new();
+    api.view.read(&mut |state| {
+        rules.extend(fingerprints.iter().filter_map(|it| Some(state.tracked_finding(*it)?.rule.to_string())));
+    });
     apply_user_action(&api, &principal, UserAction::SetStatus { fingerprints, status: new_status }).await?;
     tracing::info!(status, incident = id.as_str(), author = %principal.author, "status of incident changed");
-    Ok(web::Json(rest::Empty {}))
+    Ok(web::Json(rest::ChangedFindings { rules }))
 }
 
 fn find(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {

@@ -1,6 +1,6 @@
 //! Reads the alerts of an incident, and tells its story.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tiercel_alert::{Alert, Origin, Priority};
 use tiercel_history::{FindingCounts, HistoryAlert, Query};
@@ -33,6 +33,8 @@ pub(super) struct Entry {
     /// The same with its processes.
     pub(super) alert: Alert,
     counts: FindingCounts,
+    /// Time of the event of its latest alert.
+    last_time: String,
 }
 
 impl Report {
@@ -42,14 +44,14 @@ impl Report {
             (incidents::alerts_of(&record, principal.filter()?), !principal.access.scope.is_empty());
         let read = search::run(api, query.clone(), move |history, query| {
             let (counted, is_complete) = history.findings(query, now)?;
-            let mut shown = Vec::from_iter(counted.values().map(|it| (it.priority, it.oldest)));
+            let mut shown = Vec::from_iter(counted.values().map(|it| (it.priority, it.oldest, it.newest)));
             shown.sort_unstable();
-            let alerts =
-                history.alerts_at(&Vec::from_iter(shown.iter().take(ENTRIES_MAX).map(|(_, oldest)| *oldest)))?;
+            let ends = shown.iter().take(ENTRIES_MAX).flat_map(|(_, oldest, newest)| [*oldest, *newest]);
+            let alerts = history.alerts_at(&Vec::from_iter(BTreeSet::from_iter(ends)))?;
             let visible = if has_scope { history.incidents(query)?.0.into_values().next() } else { None };
             Ok((counted, alerts, visible, history.missing(query), is_complete))
         });
-        let (mut counted, alerts, visible, missing, is_complete) = read.await?;
+        let (counted, alerts, visible, missing, is_complete) = read.await?;
         let mut record = match has_scope {
             true => visible.and_then(|counts| incidents::narrow(&record, &counts)).ok_or_else(|| not_found(id))?,
             false => Incident::clone(&record),
@@ -65,12 +67,14 @@ impl Report {
             })
             .or_else(|| (stored < record.alerts).then(lacks));
         record.alerts = stored;
-        let entry = |stored: HistoryAlert| {
+        let entry = |stored: &HistoryAlert| {
+            let counts = counted.get(&stored.fingerprint.0).filter(|it| it.oldest == stored.cursor)?.clone();
+            let latest = alerts.iter().find(|it| it.cursor == counts.newest).unwrap_or(stored);
             let alert =
                 Alert { processes: stored.processes.clone(), ..Alert::from_falco_json(&stored.alert_json).ok()? };
-            Some(Entry { counts: counted.remove(&stored.fingerprint.0)?, stored, alert })
+            Some(Entry { stored: stored.clone(), alert, counts, last_time: alerts::describe(latest).time })
         };
-        let mut entries: Vec<Entry> = alerts.into_iter().filter_map(entry).collect();
+        let mut entries: Vec<Entry> = alerts.iter().filter_map(entry).collect();
         entries.sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
         Ok(Self { record, entries, query, missing })
     }
@@ -87,18 +91,19 @@ impl Report {
         let (processes, own) = process_tree::build(&first, repetitions.iter());
         let (now, mut details) = (api.view.now(), rest::IncidentDetails::default());
         api.view.read(&mut |state| {
-            let describe = |(Entry { stored, alert, counts }, process): (&Entry, &Option<usize>)| rest::TimelineEntry {
-                alert: alerts::describe(stored),
-                alerts: counts.alerts,
-                last_seen: rfc3339(counts.newest.received_at),
-                activity: alert.activity(),
-                user: alert.actor(),
-                status: state
-                    .tracked_finding(stored.fingerprint.0)
-                    .and_then(|it| state.status_of(it, now))
-                    .map(|it| it.name().to_owned()),
-                process: *process,
-            };
+            let describe =
+                |(Entry { stored, alert, counts, last_time }, process): (&Entry, &Option<usize>)| rest::TimelineEntry {
+                    alert: alerts::describe(stored),
+                    alerts: counts.alerts,
+                    last_time: last_time.clone(),
+                    activity: alert.activity(),
+                    user: alert.actor(),
+                    status: state
+                        .tracked_finding(stored.fingerprint.0)
+                        .and_then(|it| state.status_of(it, now))
+                        .map(|it| it.name().to_owned()),
+                    process: *process,
+                };
             let is_about = |(_, note): &(u64, &Note)| {
                 let is_finding = |it: &Entry| note.subject == NoteSubject::Finding(it.stored.fingerprint.0);
                 note.subject == NoteSubject::Alert(record.id) || entries.iter().any(is_finding)
@@ -153,5 +158,8 @@ fn origin(alert: &Alert) -> String {
         None => String::new(),
     };
     let user = alert.text("user.name").filter(|_| !login.is_empty()).unwrap_or(&actor);
-    format!("Began{} as {user}{login}.", parent.unwrap_or_default())
+    let pod = alert.pod().map(|(_, pod)| format!(" Pod {pod} on {}.", alert.hostname));
+    let image = alert.text("container.image.repository").map(|image| format!(" Image {image}."));
+    let [parent, pod, image] = [parent, pod, image].map(Option::unwrap_or_default);
+    format!("Began{parent} as {user}{login}.{pod}{image}")
 }

@@ -15,6 +15,10 @@ const KINDS = [
 
 const AROUND_MS = 600_000;
 
+/** What packages have installed is new only to the history. */
+export const isRemarkable = (it: Artifact) =>
+  it.new && !(it.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(it.value));
+
 export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
   const data = useData<ArtifactsType>(`/v1/incidents/${incident.id}/artifacts`);
   useEffect(() => {
@@ -39,7 +43,7 @@ export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
                 <dt>{name}</dt>
                 {artifacts
                   .filter((it) => it.kind === kind)
-                  .sort((left, right) => Number(right.new) - Number(left.new))
+                  .sort((left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)))
                   .map((it) => (
                     <Line key={it.value} {...it} />
                   ))}
@@ -66,9 +70,11 @@ export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
   );
 }
 
-function Line({ value, written, condition, first_seen, new: isNew, other_hosts, other_hostnames }: Artifact) {
+function Line(artifact: Artifact) {
+  const { value, written, condition, first_seen, other_hosts, other_hostnames } = artifact;
   const others =
     other_hosts > other_hostnames.length ? plural(other_hosts, "other host") : visible(other_hostnames.join(", "));
+  const since = artifact.new ? "in no earlier alert" : `since ${moment(first_seen)}`;
   return (
     <dd>
       <a class="mono" href={alertsHref(condition, first_seen)}>
@@ -76,8 +82,8 @@ function Line({ value, written, condition, first_seen, new: isNew, other_hosts, 
       </a>{" "}
       <span class="quiet">
         {written && "written, "}
-        {isNew ? <b class="warn">first seen</b> : `since ${moment(first_seen)}`},{" "}
-        {other_hosts > 0 ? `also on ${others}` : "only here"}
+        {isRemarkable(artifact) ? <b class="warn">first seen</b> : since},{" "}
+        {other_hosts > 0 ? `${artifact.new ? "later " : ""}also on ${others}` : "only here"}
       </span>
     </dd>
   );

@@ -49,7 +49,10 @@ function Report(details: IncidentDetails) {
   const condition = `incident = ${incident.id}`;
   const [first, last] = [
     timeline[0]?.alert.time ?? incident.first_seen,
-    timeline.at(-1)?.alert.time ?? incident.last_seen,
+    timeline
+      .map((it) => it.last_time)
+      .toSorted()
+      .at(-1) ?? incident.last_seen,
   ];
   const lines = [
     ...timeline.map((entry) => ({ at: entry.alert.time, entry })),
@@ -85,7 +88,9 @@ function Report(details: IncidentDetails) {
         </div>
         <p class="story">
           {dayClock(first)} to {clock(last)}. <b>{visible(origin)}</b>{" "}
-          {notified.map(({ receiver, at }) => `${visible(receiver)} was notified at ${clock(at)}.`).join(" ") || (
+          {notified.length > 0 ? (
+            `Notified: ${[...Map.groupBy(notified, ({ at }) => clock(at))].map(([at, all]) => `${visible(all.map((it) => it.receiver).join(", "))} at ${at}`).join("; ")}.`
+          ) : (
             <span class="warn">No notification was delivered.</span>
           )}
         </p>
@@ -95,12 +100,12 @@ function Report(details: IncidentDetails) {
           <p>Not all alerts are included: {missing}.</p>
         </Notice>
       )}
-      <div class={tree.processes.length > 0 ? "columns" : ""}>
+      <div class={tree.processes.length > 0 ? "report" : ""}>
         <div>
           <h2>
             Timeline <a href={alertsHref(condition, incident.first_seen)}>{plural(incident.alerts, "alert")}</a>
           </h2>
-          <ol class="steps">
+          <ol class="entries">
             {lines
               .sort((left, right) => Date.parse(left.at) - Date.parse(right.at))
               .map((line) =>
@@ -131,7 +136,12 @@ interface StepProps {
   mark: (process: number | null) => void;
 }
 
-function Step({ entry: { alert, alerts, activity, user, status, process }, details, marked, mark }: StepProps) {
+function Step({
+  entry: { alert, alerts, last_time, activity, user, status, process },
+  details,
+  marked,
+  mark,
+}: StepProps) {
   const { incident, tree } = details;
   // The process of a repetition marks its finding too.
   const isRepeated =
@@ -140,6 +150,7 @@ function Step({ entry: { alert, alerts, activity, user, status, process }, detai
   const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepeated));
   const tactics = alert.tags.filter((tag) => tag.startsWith("mitre_")).map((tag) => title(tag.slice("mitre_".length)));
   const about = [
+    alerts > 1 && `until ${clock(last_time)}`,
     user,
     incident.hostnames.length > 1 && alert.hostname,
     tactics.join(", "),

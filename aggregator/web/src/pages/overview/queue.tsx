@@ -10,6 +10,7 @@ import { Loaded, Message } from "../../components/states";
 import { age, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
 import { href, link, navigate, param } from "../../url";
+import { isRemarkable } from "../incident/artifacts";
 import { REFRESH_MS } from "./index";
 
 const SECTIONS = [
@@ -69,6 +70,7 @@ export function Queue() {
   };
   useKeys({ ".": showHeld });
   const [incidents = 0, findings = 0] = [queue.value?.incidents.total, queue.value?.findings.total];
+  const inProgress = queue.value?.acknowledged.total ?? 0;
   useEffect(() => {
     document.title = `${incidents + findings ? `(${incidents + findings}) ` : ""}Overview - Tiercel`;
   }, [incidents + findings]);
@@ -76,6 +78,15 @@ export function Queue() {
     <section ref={section}>
       <div class="page-head">
         <h1>{queue.value ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}` : "Queue"}</h1>
+        {inProgress > 0 && (
+          <button
+            type="button"
+            class="link"
+            onClick={() => document.querySelector("tbody.acknowledged")?.scrollIntoView()}
+          >
+            {inProgress} in progress
+          </button>
+        )}
         {queue.value?.complete === false && <span class="warn">A part of the history was not searched.</span>}
         {held.length > 0 && (
           <button type="button" class="link bad" onClick={showHeld}>
@@ -92,7 +103,7 @@ export function Queue() {
 
 function Empty() {
   const counts = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value?.counts;
-  if (counts && Object.values(counts).every((count) => count === 0)) {
+  if (!param("q") && counts && Object.values(counts).every((count) => count === 0)) {
     return (
       <Message title="No agents">
         <p>Nothing is monitored, unless Falco sends its alerts here. This prints the command that adds a host:</p>
@@ -114,8 +125,8 @@ function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subje
   // Incidents at different times can have the same findings.
   const findings = [...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values()];
   const [{ id = "", name = "" } = {}] = items;
-  if (kind === "incident")
-    return { name: items.length > 1 ? plural(items.length, "incident") : name, findings, incident: id };
+  const all = items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name;
+  if (kind === "incident") return { name: all, findings, incident: id };
   return { name: rule, findings, latest };
 }
 
@@ -193,9 +204,11 @@ function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: num
           <a class="rule" href={href(page)}>
             {visible(isIncident ? name : (row.rules[0] ?? ""))}
           </a>
+          {isIncident && row.total > 1 && <span class="quiet">and {row.total - 1} more</span>}
+          {row.owner && <span class="good only-narrow">{visible(row.owner)}</span>}
           {isIncident && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
           {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
-          {!isIncident && (
+          {row.latest && (
             <span class="mono quiet" title={activity}>
               {activity}
             </span>
@@ -255,6 +268,7 @@ function Items({ row }: { row: QueueRow }) {
           </li>
         ))}
       </ul>
+      <div class="only-narrow">{may("acknowledge") && <Buttons row={row} />}</div>
     </details>
   );
 }
@@ -264,10 +278,7 @@ function NewPrograms({ id, findings }: { id: string; findings: number }) {
   useEffect(() => {
     if (data.value) data.reload();
   }, [findings]);
-  // What packages have installed is new only to the history.
-  const found =
-    data.value?.artifacts.filter((it) => it.kind === "program" && it.new && !/^\/(usr\/)?(s?bin|lib)/.test(it.value)) ??
-    [];
+  const found = data.value?.artifacts.filter((it) => it.kind === "program" && isRemarkable(it)) ?? [];
   return found.length > 0 ? (
     <span class="warn">new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}</span>
   ) : null;

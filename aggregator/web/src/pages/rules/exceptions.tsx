@@ -3,7 +3,9 @@ import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
 import type { Exception, Exceptions as List } from "../../api/types";
+import { equals } from "../../condition";
 import { moment, plural, visible } from "../../format";
+import { alertsHref } from "../../url";
 
 export function Exceptions() {
   const exceptions = useData<List>("/v1/exceptions", 60_000).value?.exceptions ?? [];
@@ -30,12 +32,15 @@ export function Exceptions() {
 function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }: Exception) {
   return (
     <li>
-      <b>{visible(rule)}</b> {visible(reason)}{" "}
+      <b>{visible(rule)}:</b> {visible(reason)}{" "}
       <span class="dim">
         by {visible(author)}, {moment(proposed_at)}
         {accepted_by && `; accepted by ${visible(accepted_by)}`}
       </span>
       <pre>{visible(condition)}</pre>
+      <a href={alertsHref(`${equals("rule", rule)} and ${condition}`, new Date(0).toISOString())}>
+        Alerts that it matches
+      </a>
       {may("manage_rules") && (
         <div class="buttons">
           {!accepted_by && (

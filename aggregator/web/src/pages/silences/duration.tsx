@@ -40,6 +40,7 @@ export function chosenTimes() {
 export function Duration() {
   const until = Date.parse(param("until"));
   const every = param("every");
+  const period = every && param("period");
   const setUntil = (time: number) =>
     time && setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
   const setStart = (time: number) => setParams({ start: time ? new Date(time).toISOString() : null }, true);
@@ -70,33 +71,43 @@ export function Duration() {
         </label>
       </div>
       <fieldset class="field">
-        <legend>Duration{every && ` of each period${param("period") && `: ${param("period")}`}`}</legend>
+        <legend>{every ? "Length of each period" : "Duration"}</legend>
         <div class="choice">
-          {DURATIONS.map(([name, value]) => (
+          {DURATIONS.filter(
+            ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 168 * HOUR),
+          ).map(([name, value]) => (
             <button
               key={name}
               type="button"
-              aria-pressed={(every ? !param("period") : !until) && value === chosenLength()}
+              aria-pressed={
+                period
+                  ? period === name.replace(" ", "").replace("min", "m")
+                  : (Boolean(every) || !until) && value === chosenLength()
+              }
               onClick={() => setParams({ duration: String(value), period: null, ...(!every && { until: null }) }, true)}
             >
               {name}
             </button>
           ))}
-          <button type="button" aria-pressed={Boolean(until)} onClick={() => setUntil(Date.parse(chosenEnd()))}>
-            Until…
-          </button>
+          {!every && (
+            <button type="button" aria-pressed={Boolean(until)} onClick={() => setUntil(Date.parse(chosenEnd()))}>
+              Until…
+            </button>
+          )}
         </div>
       </fieldset>
-      {Boolean(until) && (
+      {Boolean(until || every) && (
         <label class="field">
-          <span>End ({zoneName()})</span>
+          <span>
+            {every ? "Recurs until" : "End"} ({zoneName()})
+          </span>
           <input
             type="datetime-local"
             required
             min={toInputTime(Date.now())}
             max="9999-01-01T00:00"
             key={`${zoneName()} ${param("id")}`}
-            defaultValue={toInputTime(until)}
+            defaultValue={toInputTime(Date.parse(chosenEnd()))}
             onChange={(event) => setUntil(fromInputTime(event.currentTarget.value))}
           />
         </label>
