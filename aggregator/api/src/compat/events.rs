@@ -124,7 +124,7 @@ pub(crate) async fn search(
         ApiError::parameter("page", format!("ends after {EVENTS_MAX} events"), "use GET /api/v1/alerts/export")
     })?;
     let all = facets(&api, query.clone(), None).await?.alerts;
-    let query = Query { limit: end, cancelled: Default::default(), ..query };
+    let query = Query { limit: end, ..query };
     let found = search::run(&api, query, |history, query| history.query(query)).await?;
     let events: Vec<String> = found.alerts.iter().skip(end - limit).map(event).collect();
     let statistics = json!({"returned": events.len(), "all": all});

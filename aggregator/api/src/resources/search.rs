@@ -59,6 +59,8 @@ pub(crate) async fn run_in<T: Send + 'static>(
     if query.filter.findings.is_empty() {
         add_findings(api, &mut query, &[]);
     }
+    // A clone of an earlier query has its flag, which is set by now.
+    query.cancelled = Arc::default();
     let _cancel = Cancel(Arc::clone(&query.cancelled));
     let permit = backend.permits().acquire().await.map_err(|_| STOPPING)?;
     let search = move || {

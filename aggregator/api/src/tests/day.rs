@@ -57,6 +57,8 @@ impl Day {
             let records =
                 effects.into_iter().filter_map(|it| if let Effect::Record(record) = it { Some(record) } else { None });
             server.history.record(index, records.collect());
+            // A search that stops early still reads one block.
+            assert!(index % 400 > 0 || server.history.flush());
             deliver(&mut state, &mut notifications);
         }
         state.apply(Command::Tick { at: NOW });
@@ -84,6 +86,7 @@ impl Day {
     async fn get(&self, path: &str, query: &[(&str, &str)]) -> Value {
         let (status, body) = answer(self.request(Method::GET, path, query)).await;
         assert_eq!(status, StatusCode::OK, "seed {}, {path} {query:?}: {body}", self.seed);
+        assert_ne!(body["complete"], false, "seed {}, {path} {query:?}", self.seed);
         body
     }
 

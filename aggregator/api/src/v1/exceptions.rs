@@ -46,8 +46,9 @@ const STEPS: &str = "correlation.steps";
 
 /// Limit for the findings of an exception: their condition has a limit.
 const FINDINGS_MAX: usize = 200;
-/// A field with more different values, or with a longer one, is left out.
+/// Of a field with more values, the most frequent ones count. At worst the exception is too narrow.
 const VALUES_MAX: usize = 1_000;
+/// A field with a longer value is left out.
 const VALUE_BYTES_MAX: usize = 400;
 const CONFLICTS_MAX: usize = 10;
 
@@ -192,7 +193,8 @@ async fn derive(
 /// Returns the test that all of the alerts pass, if there is one.
 fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
     let values = || facet.values.iter().map(|it| it.value.as_str());
-    let first = values().next().filter(|_| facet.values.iter().map(|it| it.alerts).sum::<u64>() == alerts)?;
+    let is_in_all = facet.values.len() == VALUES_MAX || facet.values.iter().map(|it| it.alerts).sum::<u64>() == alerts;
+    let first = values().next().filter(|_| is_in_all)?;
     let (operator, value) = match first.rfind("->").filter(|_| facet.field == "fd.name" && !first.starts_with('/')) {
         // The port of the client changes.
         Some(at) => ("endswith", Some(&first[at..]).filter(|server| values().all(|it| it.ends_with(server)))?),

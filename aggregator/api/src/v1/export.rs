@@ -1,7 +1,6 @@
 //! `/api/v1/alerts/export`: all alerts of a search, as a stream.
 
 use std::io::Write;
-use std::sync::Arc;
 
 use actix_web::http::header::{CONTENT_DISPOSITION, CONTENT_ENCODING, VARY};
 use actix_web::web::{self, Bytes};
@@ -77,7 +76,7 @@ pub(crate) async fn export(
         has_heading: false,
     };
     let missing = search::run(&api, query.clone(), |history, query| Ok(history.missing(query))).await?;
-    let query = Some(Query { cancelled: Arc::default(), ..query });
+    let query = Some(query);
     let is_partial = missing.is_some();
     let export = Export { api, principal: principal.into_inner(), query, is_partial, writer, _permit: permit };
     let (content_type, extension) = match format {
@@ -129,7 +128,7 @@ impl Export {
             Ok((bytes, page.next_cursor, writer))
         });
         let (bytes, cursor, writer) = page.await?;
-        let query = cursor.map(|cursor| Query { cursor: Some(cursor), cancelled: Arc::default(), ..query });
+        let query = cursor.map(|cursor| Query { cursor: Some(cursor), ..query });
         Ok(Some((bytes.into(), Self { query, writer, ..self })))
     }
 }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix_web::http::header::{CACHE_CONTROL, HeaderName};
@@ -189,7 +188,7 @@ impl Reader {
         let mut found = Page::default();
         while found.alerts.len() < ALERTS_MAX {
             let after = self.position.alerts;
-            let query = Query { after, cursor: found.next_cursor, cancelled: Arc::default(), ..self.query.clone() };
+            let query = Query { after, cursor: found.next_cursor, ..self.query.clone() };
             let page =
                 search::run_in(&self.api, self.api.history.backend(), query, |history, query| history.query(query))
                     .await?;
