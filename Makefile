@@ -1,5 +1,5 @@
 # On a new Debian or Ubuntu machine:
-#   make demo    install dependencies, build, start one aggregator and one agent, show an alert
+#   make demo    install dependencies, build, start one aggregator and one agent, show an incident
 #   make test    run all tests, including kernel tests (as root)
 # With only a compiler:
 #   make test-unit
@@ -57,7 +57,7 @@ release-programs:
 	dev/cross.sh amd64 $(CARGO) auditable build --release --locked $(PROGRAMS)
 	dev/cross.sh arm64 $(CARGO) auditable build --release --locked $(PROGRAMS)
 
-demo: ## start one aggregator and one agent, and show an alert
+demo: ## start one aggregator and one agent, and show an incident
 	@dev/setup.sh build
 	$(CARGO) build --locked --no-default-features $(PROGRAMS)
 	@dev/demo/start.sh

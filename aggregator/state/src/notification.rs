@@ -250,14 +250,6 @@ pub struct Finding {
     pub alert: Arc<Alert>,
 }
 
-/// Rule name for all summaries beyond the limit.
-pub(super) const OTHER_RULES: &str = "other rules";
-
-/// Whether a rate-limit summary with this rule counts alerts of the other one.
-pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
-    summarised == rule || summarised == OTHER_RULES
-}
-
 /// Summary of the alerts of a rule above its rate limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimitSummary {

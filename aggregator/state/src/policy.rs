@@ -17,6 +17,14 @@ pub struct Policy {
     pub summary_interval_ms: u64,
 }
 
+/// Rule name for all rate-limit summaries beyond the limit.
+pub(super) const OTHER_RULES: &str = "other rules";
+
+/// Whether a rate-limit summary with this rule counts alerts of the other one.
+pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
+    summarised == rule || summarised == OTHER_RULES
+}
+
 /// What to do with notifications that were pending in a backup. Most of them have been delivered since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PendingPolicy {

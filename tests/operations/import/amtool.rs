@@ -165,5 +165,5 @@ fn template_gives_the_same_text() {
     amtool.args(["template", "render", "--template.glob=/dev/null", "--template.text", template, "--template.data"]);
     let [theirs, _] = texts(run_bounded(amtool.arg(data), LIMIT).unwrap());
     let message = wait_for("the message", LIMIT, || slack.deliveries().pop()).unwrap();
-    assert_eq!(message.body["attachments"][0]["text"], theirs);
+    assert_eq!(message.body["attachments"][0]["blocks"][0]["elements"][0]["text"], theirs);
 }

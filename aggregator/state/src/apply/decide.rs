@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::delivery::groups::{GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
 use crate::format::{FURTHER_NODES_FORMAT, INCIDENTS_FORMAT};
-use crate::notification::OTHER_RULES;
+use crate::policy::OTHER_RULES;
 use crate::suppress::deduplication::Occurrence;
 use crate::suppress::spreads;
 use crate::triage::incidents::Membership;

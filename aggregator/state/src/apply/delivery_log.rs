@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::outbox::{PendingContent, Row};
-use crate::notification::summarises;
+use crate::policy::summarises;
 use crate::{Incident, IncidentFinding, NotificationId, State, UnixMillis};
 
 /// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough for weeks of a normal

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use tiercel_alert::{Priority, Text};
 
 use super::groups::{GroupContent, labels_text};
-use crate::notification::summarises;
+use crate::policy::summarises;
 use crate::{NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
 
 /// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of

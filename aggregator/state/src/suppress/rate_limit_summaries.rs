@@ -7,7 +7,7 @@ use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
 use super::rate_limits::RateLimited;
-use crate::notification::OTHER_RULES;
+use crate::policy::OTHER_RULES;
 use crate::{HostAlerts, PendingFinding, RateLimitSummary, Sender, StoredAlert, UnixMillis};
 
 /// Limit for open summaries. Agents send the rule names, so their number must be bounded.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 
 use crate::collections::expiring::Expiring;
-use crate::notification::OTHER_RULES;
+use crate::policy::OTHER_RULES;
 use crate::routing::route::key;
 use crate::{Policy, StoredAlert, UnixMillis};
 

@@ -10,7 +10,7 @@ use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
 use crate::alert::OtherFinding;
-use crate::notification::OTHER_RULES;
+use crate::policy::OTHER_RULES;
 use crate::triage::findings::TrackedFindings;
 use crate::{RateLimitSummary, StoredAlert, TrackedFinding, UnixMillis, UserActionError};
 

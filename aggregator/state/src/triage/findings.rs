@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::collections::persistent_map::PersistentMap;
 use crate::format::{INCIDENTS_FORMAT, RETURNING_ATTACKS_FORMAT};
-use crate::notification::summarises;
+use crate::policy::summarises;
 use crate::{AlertOutcome, StoredAlert, UnixMillis};
 
 /// Limit for findings, at about 500 bytes each. Beyond it, those that need no attention are evicted first, then those with
