@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver, missing_kernel_support,
-    skip, tool, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
+    missing_kernel_support, skip, tool, wait_for,
 };
 use tiercel_tls::Role;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 const RULES: &str = "
-- {rule: Step, desc: d, condition: evt.type = openat and fd.filename startswith step-, output: o %fd.name, priority: WARNING}
+- rule: Step
+  desc: 'A step. What to do: ask the user. Then decide.'
+  condition: evt.type = openat and fd.filename startswith step-
+  output: o %fd.name
+  priority: WARNING
 ";
 
 /// Each step is a finding: in the shell, twelve shells below it, and in a daemon whose parents have exited.
@@ -50,10 +54,16 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
     let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
-    let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
+    let settings = json!({"receivers": [{"name": "hook", "webhook": {"url": receiver.url(), "body": "{{ advice }}"}}]});
+    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
     let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "db-2").unwrap()));
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
     let agent = Agent::start(&scratch.join("agent"), &AgentSetup { rules, scope: scope.section(), uplink }).unwrap();
+
+    wait_for("the rules", LIMIT, || {
+        cluster.get(0, "/api/v1/rules/Step").ok().filter(|it| it["definitions"][0].is_object())
+    })
+    .unwrap();
 
     scratch.write("session", SESSION).unwrap();
     let sshd = sshd.canonicalize().unwrap();
@@ -77,4 +87,6 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
         json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 3]]),
         "{incidents:#}"
     );
+    let has_advice = || receiver.deliveries().into_iter().find(|it| it.body == "What to do: ask the user.");
+    wait_for("a message with the advice of the rule", LIMIT, has_advice).unwrap();
 }

@@ -134,8 +134,9 @@ impl Event {
         }
         // Capture files of Falco have no forebears, and a capture of one process tree does not reach up to init.
         let (key, name) = self.process.own_service().unwrap_or_else(|| {
-            let top = self.lineage.iter().rfind(|it| it.key.pid != process::INIT_PID).unwrap_or(&self.process);
-            (top.key, top.name.clone())
+            let ancestors = || self.lineage.iter().filter(|it| it.key.pid != process::INIT_PID);
+            let named = ancestors().rfind(|it| &*it.name != "<NA>").unwrap_or(&self.process);
+            (ancestors().next_back().unwrap_or(&self.process).key, named.name.clone())
         });
         Origin::Service { key: key.to_string().into(), name }
     }

@@ -77,7 +77,7 @@ impl State {
         }
         let is_harmless = matches!(suppressed, Some(AlertOutcome::Silenced { .. } | AlertOutcome::Expected { .. }));
         let counts = alert.priority <= Priority::Notice && !is_harmless;
-        self.incidents.add((id, alert), labels, counts, self.now, &mut self.counters)
+        self.incidents.add((id, alert), labels, counts, self.now, &mut self.counters.incidents)
     }
 
     /// Returns the silence, decision, inhibition or time interval that suppresses the alert.

@@ -9,7 +9,7 @@ use tiercel_proto::AlertId;
 
 use super::findings::TrackedFindings;
 use crate::collections::persistent_map::PersistentMap;
-use crate::{Counters, Decision, IncidentLabels, Sender, StoredAlert, UnixMillis};
+use crate::{Decision, IncidentLabels, Sender, StoredAlert, UnixMillis};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -157,7 +157,7 @@ impl Incidents {
         labels: Arc<IncidentLabels>,
         counts: bool,
         now: UnixMillis,
-        counters: &mut Counters,
+        incidents_total: &mut u64,
     ) -> Option<Membership> {
         let scope = labels.scope.key;
         let running = self.running.get(scope).copied();
@@ -175,7 +175,7 @@ impl Incidents {
         let was_incident = record.is_incident();
         record.alerts += 1;
         let is_new_place = counts && record.count(alert, &labels, now);
-        counters.incidents += u64::from(record.is_incident() && !was_incident);
+        *incidents_total += u64::from(record.is_incident() && !was_incident);
         Some(Membership { id, labels, is_new_place })
     }
 
