@@ -45,15 +45,19 @@ pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
 
 /// Returns who did what: two sentences about a finding, or a line for each finding of a group.
 pub(super) fn summary(notification: &Notification) -> String {
+    // Of one finding in several places, a message has only the latest alert.
+    let places = notification.incident.as_ref().map_or(0, |thread| thread.record.places.len());
+    let spread =
+        |gap| if places > 1 { format!("{gap}It has reached at least {places} pods or hosts.") } else { String::new() };
     match &notification.content {
         Content::Finding(finding) => {
             let record = notification.incident.as_ref().map(|thread| &thread.record).filter(|it| it.is_incident());
             let incident = record.map(|it| {
                 format!(" Part of an incident with {} findings, up to {}.", it.findings.len(), it.priority.name())
             });
-            format!("{} {}{}", action(&finding.alert), place(finding), incident.unwrap_or_default())
+            format!("{} {}{}{}", action(&finding.alert), place(finding), incident.unwrap_or_default(), spread(' '))
         }
-        Content::Group(group) => list(group, notification.incident.is_some()),
+        Content::Group(group) => list(group, notification.incident.is_some()) + &spread('\n'),
         Content::RateLimitSummary(summary) => storm(summary),
     }
 }
@@ -172,6 +176,24 @@ mod tests {
             Exec into pod by kim. On node-3, 10:33 UTC.
         "#]]
         .assert_eq(&cases.map(|(time, fields)| first_lines(time, &fields)).concat());
+    }
+
+    #[test]
+    fn message_says_when_its_incident_has_spread() {
+        let ending = |notification: Notification, pods: usize| {
+            let Content::Finding(finding) = examples::finding().content else { unreachable!("it is a finding") };
+            let record = json!({
+                "id": finding.alert_id, "name": "shop/cart", "first_at": 0, "last_at": 0, "priority": finding.alert.priority,
+                "tactics": 0, "alerts": 2, "findings": [], "has_more_findings": false, "sender": finding.sender,
+                "places": Vec::from_iter((0..pods).map(|pod| ("node-3", format!("cart-{pod}")))),
+            });
+            let record = serde_json::from_value(record).unwrap();
+            let incident = Some(tiercel_state::IncidentThread { root: 0, is_reply: true, record });
+            summary(&Notification { incident, ..notification })
+        };
+        assert!(ending(examples::finding(), 1).ends_with(" UTC."));
+        assert!(ending(examples::finding(), 2).ends_with(" UTC. It has reached at least 2 pods or hosts."));
+        assert!(ending(examples::group(), 3).ends_with("\nIt has reached at least 3 pods or hosts."));
     }
 
     #[test]

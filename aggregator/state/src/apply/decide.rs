@@ -139,15 +139,18 @@ impl State {
     /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if the node is another one.
     fn gather_further_place(&mut self, id: AlertId, alert: &StoredAlert, record: Option<&Membership>, is_node: bool) {
         let node = if alert.sender.kind == SenderKind::Agent { &alert.sender.name } else { &alert.hostname };
-        let alert = StoredAlert { resource: format!("{} on {node}", alert.resource).into(), ..alert.clone() };
-        let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed: 0, alert };
-        for Target { receiver, .. } in finding.alert.targets.iter() {
-            let reply = self.reply_group(receiver, &finding.alert, record);
-            let Some(grouping) = reply.or_else(|| is_node.then(|| spreads::further_node(receiver, &finding.alert)))
-            else {
-                continue;
+        for Target { receiver, .. } in alert.targets.iter() {
+            let (grouping, resource) = match self.reply_group(receiver, alert, record) {
+                // It may replace the same finding from another place in a waiting reply, so it stands for all of them.
+                Some(replies) => (replies, alert.resource.clone()),
+                None if is_node => {
+                    (spreads::further_node(receiver, alert), format!("{} on {node}", alert.resource).into())
+                }
+                None => continue,
             };
-            if self.groups.gather(receiver, &grouping, finding.clone(), self.now) == GroupResult::Taken {
+            let alert = StoredAlert { resource, ..alert.clone() };
+            let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed: 0, alert };
+            if self.groups.gather(receiver, &grouping, finding, self.now) == GroupResult::Taken {
                 self.counters.routed += 1;
                 self.counters.routed_grouped += 1;
             }

@@ -204,7 +204,7 @@ fn acknowledged_attack_that_reaches_another_host_is_a_reply() {
         expect![[r#"
             0s pager: message: a on web-1
             1s pager: update Acknowledged: a on web-1
-            32s pager: reply to a (m2): a+=web-2 on web-2 on web-2
+            32s pager: reply to a (m2): a+=web-2 on web-2
             32s pager: update Acknowledged: a on web-1
         "#]],
     );
@@ -312,7 +312,7 @@ fn attack_that_reaches_another_host_of_a_workload_is_a_reply() {
         35s tick",
         expect![[r#"
             0s pager: message: a on web-1
-            35s pager: reply to a (m1): a+=web-2 on web-2 on web-2
+            35s pager: reply to a (m1): a+=web-2 on web-2
         "#]],
     );
 }
