@@ -78,7 +78,8 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
           <a href={alertsHref(condition, new Date(0).toISOString())} target="_blank" rel="noreferrer">
             {plural(alerts, "alert")}
           </a>{" "}
-          of {plural(findings, "finding")} in the history. {!rejection && "No open or malicious finding matches."}
+          of {plural(findings, "finding")} in the history.{" "}
+          {!rejection && "No other open finding and no known attack matches."}
         </p>
       )}
       {rejection && (

@@ -138,7 +138,9 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.getByLabel("As expected").check();
     await page.getByLabel("Propose an exception").check();
     await page
-      .getByText(/Removes [\d,]+ alerts of \d+ findings? in the history. No open or malicious finding matches/)
+      .getByText(
+        /Removes [\d,]+ alerts of \d+ findings? in the history. No other open finding and no known attack matches/,
+      )
       .waitFor();
     await page.getByLabel("Reason").fill("The bank");
     await checkAccessibility("day-exception");

@@ -163,7 +163,7 @@ test("text from attackers is shown literally", async () => {
   await sendAlerts([{ priority: "Critical", rule: HOSTILE, hostname: HOSTILE, tags: [HOSTILE], fields }]);
   for (const path of ["/", "/alerts?by=alert", "/alerts"]) {
     await page.goto(path);
-    await page.getByText(SHOWN).first().waitFor();
+    await page.getByText(SHOWN).filter({ visible: true }).first().waitFor();
   }
   await page.getByRole("row", { name: SHOWN }).first().click();
   const alert = page.getByRole("article");
@@ -241,14 +241,14 @@ test("a silence starts in the future, recurs, and is edited", async () => {
   await page.getByLabel("Recurs").selectOption("1day");
   await page.getByRole("button", { name: "Create silence" }).click();
   await page
-    .getByRole("row", { name: /Nightly.*for 2h every 1day/ })
+    .getByRole("row", { name: /Nightly.*for 2h every day/ })
     .getByRole("button", { name: "Edit" })
     .click();
   const [created] = await stored();
   await page.getByRole("button", { name: "8 h" }).click();
   expect(await violationsInBothThemes(page, "silence-edit")).toEqual([]);
   await page.getByRole("button", { name: "Save silence" }).click();
-  await page.getByRole("row", { name: /pending.*Nightly.*for 8h every 1day/ }).waitFor();
+  await page.getByRole("row", { name: /pending.*Nightly.*for 8h every day/ }).waitFor();
   const changed = {
     recurrence: { every: "1day", duration: "8h" },
     updatedAt: expect.anything(),

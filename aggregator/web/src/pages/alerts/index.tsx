@@ -69,7 +69,12 @@ const rule: Column<Row> = {
   title: "Rule",
   width: 268,
   class: "rule",
-  cell: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
+  cell: ({ finding, alert }) => (
+    <>
+      {visible(finding?.rule ?? alert?.rule ?? "")}
+      <small class="quiet only-narrow">{visible(finding?.resource ?? alert?.hostname ?? "")}</small>
+    </>
+  ),
   text: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
 };
 const FINDING_COLUMNS: Column<Row>[] = [

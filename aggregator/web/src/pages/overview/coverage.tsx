@@ -46,7 +46,13 @@ export function Coverage() {
           <>
             <dt>Agents connected</dt>
             <dd>
-              {count(agents.counts.connected ?? 0)} of {count(total)}
+              {total > 0 ? (
+                `${count(agents.counts.connected ?? 0)} of ${count(total)}`
+              ) : (
+                <a class="warn" href={href("/agents")}>
+                  none: add one
+                </a>
+              )}
             </dd>
             <Names label="Offline" state="offline" agents={agents} />
             <Names label="Failed" state="failed" agents={connected} />

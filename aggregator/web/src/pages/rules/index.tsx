@@ -104,8 +104,8 @@ function RuleTable({
             : plural(rows.length, "rule")}
         </h1>
         <span class="legend">
-          <span class="true-positive">true positive</span>
-          <span class="benign">benign</span>
+          <span class="true-positive">attack</span>
+          <span class="benign">expected</span>
           <span class="false-positive">false positive</span>
         </span>
         <span class="end">

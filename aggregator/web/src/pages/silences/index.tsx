@@ -70,6 +70,8 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
   const { state } = silence.status;
   const [start, end] = [Date.parse(silence.startsAt), Date.parse(silence.endsAt)];
   const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
+  const phase = silence.recurrence && state === "pending" ? "active" : state;
+  const ending = describeEnd(phase, start, end);
   return (
     <tr class={state}>
       <td>{state === "active" ? <TimeLeft start={start} end={end} /> : state}</td>
@@ -80,12 +82,13 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
         <p>
           {visible(silence.comment)} <span class="dim">by {visible(silence.createdBy)}</span>
           {silence.recurrence &&
-            `, for ${silence.recurrence.duration} every ${silence.recurrence.every} from ${weekdayTime(start)}`}
+            `, for ${silence.recurrence.duration} every ${silence.recurrence.every.replace(/^1day$/, "day").replace(/^7days$/, "week")} from ${weekdayTime(start)}`}
+          <span class="only-narrow">, {phase === "active" ? `ends ${ending}` : ending}</span>
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
       </td>
       <td class="only-wide" title={silence.endsAt}>
-        {describeEnd(silence.recurrence && state === "pending" ? "active" : state, start, end)}
+        {ending}
       </td>
       <td class="num only-wide">{count(silence.alerts)}</td>
       <td class="quiet only-wide">
