@@ -67,8 +67,8 @@ pub(super) struct ReceiverWorker {
     under_way: BTreeSet<(NotificationId, u32)>,
     /// A claim is being proposed.
     claiming: bool,
-    /// Results to be committed, with the owner of the claim.
-    ended: Vec<(Owner, Completion)>,
+    /// Results to be committed, with the owner of the claim and the time from which a retry was scheduled.
+    ended: Vec<(Owner, Completion, UnixMillis)>,
     /// Results are being committed.
     recording: bool,
     shutdown: Option<oneshot::Sender<()>>,
@@ -124,7 +124,7 @@ impl ReceiverWorker {
             self.window = Window::default();
             let unused = std::mem::take(&mut self.ready);
             let now = self.claim_store.now();
-            self.ended.extend(unused.into_iter().map(|claim| (claim.owner, unsent(claim.id, claim.attempt, now))));
+            self.ended.extend(unused.into_iter().map(|claim| (claim.owner, unsent(claim.id, claim.attempt, now), now)));
         }
         while self.under_way.len() < attempts_max
             && let Some(claim) = self.ready.pop_front()
@@ -176,7 +176,11 @@ impl ReceiverWorker {
             worker.under_way.remove(&key);
             if let Some(end) = end {
                 let result = worker.evaluate(key, end);
-                worker.ended.push((claim.owner, Completion { id: claim.id, attempt: claim.attempt, result }));
+                worker.ended.push((
+                    claim.owner,
+                    Completion { id: claim.id, attempt: claim.attempt, result },
+                    worker.claim_store.now(),
+                ));
             }
             worker.poll(ctx);
         }));
@@ -238,16 +242,23 @@ impl ReceiverWorker {
     /// leader, and are sent again as possible duplicates.
     fn record(&mut self, ctx: &mut Context<Self>) {
         let Some(owner) = self.claim_store.owner() else { return };
-        self.ended.retain(|(claimant, _)| *claimant == owner);
+        self.ended.retain(|(claimant, _, _)| *claimant == owner);
         if self.recording || self.ended.is_empty() {
             return;
         }
         self.recording = true;
-        let completions: Vec<_> = self.ended.drain(..).map(|(_, completion)| completion).collect();
+        let now = self.claim_store.now();
+        let completions = Vec::from_iter(self.ended.drain(..).map(|(_, mut completion, scheduled_at)| {
+            // The clock was set back before the log had its time, which would delay the retry by the whole step.
+            if let AttemptResult::Retry { due, .. } = &mut completion.result {
+                due.0 = due.0.saturating_sub(scheduled_at.0.saturating_sub(now.0));
+            }
+            completion
+        }));
         let record = self.claim_store.clone().complete(owner, completions);
         ctx.spawn(record.into_actor(self).map(move |unrecorded, worker, ctx| {
             worker.recording = false;
-            worker.ended.extend(unrecorded.into_iter().map(|completion| (owner, completion)));
+            worker.ended.extend(unrecorded.into_iter().map(|completion| (owner, completion, now)));
             worker.poll(ctx);
         }));
     }
@@ -261,7 +272,7 @@ impl ReceiverWorker {
         let known: BTreeSet<_> = self.ready.iter().map(|claim| (claim.id, claim.attempt)).collect();
         for (id, attempt) in self.claim_store.claims_of(owner, &self.receiver) {
             if !known.contains(&(id, attempt)) && !self.under_way.contains(&(id, attempt)) {
-                self.ended.push((owner, unsent(id, attempt, now)));
+                self.ended.push((owner, unsent(id, attempt, now), now));
             }
         }
     }

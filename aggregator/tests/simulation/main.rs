@@ -187,8 +187,10 @@ impl Simulation {
         if archived != accepted {
             return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
-        let pending = self.nodes[0].cluster().unwrap().read(|state| state.outbox_len());
-        (pending > 0).then(|| format!("{pending} messages are pending"))
+        self.nodes[0].cluster().unwrap().read(|state| {
+            let first = state.notifications().next().filter(|_| state.outbox_len() > 0)?;
+            Some(format!("{} messages are pending at {}, such as {first:?}", state.outbox_len(), state.now()))
+        })
     }
 
     /// Waits until no work has remained for longer than the interval of rate-limit summaries.
@@ -349,6 +351,15 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
         println!("{text}\nto see it again: make sim SEED={seed} SEEDS=1");
     }
     assert!(failed.is_empty(), "{} of {count} seeds failed: {:?}", failed.len(), failed.keys());
+}
+
+/// With 61, a reply named only the last of two places. With 302, the clock was set back between a failed attempt and its commit.
+#[test]
+fn seeds_that_have_found_bugs_pass() {
+    for seed in [61, 302] {
+        let output = run(seed);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
 }
 
 #[test]
