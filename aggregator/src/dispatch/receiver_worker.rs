@@ -251,7 +251,7 @@ impl ReceiverWorker {
         let completions = Vec::from_iter(self.ended.drain(..).map(|(_, mut completion, scheduled_at)| {
             // The clock was set back before the log had its time, which would delay the retry by the whole step.
             if let AttemptResult::Retry { due, .. } = &mut completion.result {
-                due.0 = due.0.saturating_sub(scheduled_at.0.saturating_sub(now.0));
+                due.0 = due.0.saturating_sub(scheduled_at.since_ms(now));
             }
             completion
         }));
