@@ -31,7 +31,7 @@ export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
       <h2>
         What it touched{" "}
         <span class="dim">
-          compared with the alerts in the history, in the order of their receipt
+          compared by time of receipt with the alerts in the history
           {data.value?.complete === false && ", of which a part was not searched"}
         </span>
       </h2>
