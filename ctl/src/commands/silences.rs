@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use tiercel_rest::{Empty, NewSilence, Preview, Silence, SilenceAdded};
+use tiercel_rest::{Empty, NewSilence, Preview, Recurrence, Silence, SilenceAdded};
 
 use crate::client::Client;
 use crate::output::{Output, message, warn};
@@ -14,6 +14,9 @@ const SILENCES: &str = "/api/v2/silences";
 
 /// Period of the preview.
 const PREVIEW_SINCE: &str = "24h";
+
+/// The first time that RFC 3339 cannot express.
+const YEAR_10000: Duration = Duration::from_secs(253_402_300_800);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SilenceCommand {
@@ -39,9 +42,21 @@ pub(crate) struct SilenceArguments {
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
 
-    /// Duration of the silence.
+    /// Start in UTC, such as 2027-01-09T02:00:00Z [default: now].
+    #[arg(long, value_parser = humantime::parse_rfc3339, value_name = "TIME")]
+    start: Option<SystemTime>,
+
+    /// Duration of the silence; with --every, of each period.
     #[arg(long, default_value = "1h", value_parser = humantime::parse_duration, value_name = "DURATION")]
     duration: Duration,
+
+    /// Repeat the silence at this interval, such as 1day.
+    #[arg(long, requires = "until", value_parser = humantime::parse_duration, value_name = "DURATION")]
+    every: Option<Duration>,
+
+    /// End of the repetitions, in UTC.
+    #[arg(long, requires = "every", value_parser = humantime::parse_rfc3339, value_name = "TIME")]
+    until: Option<SystemTime>,
 
     /// Reason for the silence.
     #[arg(long, short, default_value = "")]
@@ -74,14 +89,25 @@ async fn add(client: &Client, arguments: &SilenceArguments, output: &mut Output)
         return output.document(&preview, |preview| vec![preview_text(preview)]);
     }
     message(&preview_text(&preview));
-    let ends_at = SystemTime::now().checked_add(arguments.duration).context("--duration is too long")?;
-    let silence = NewSilence {
-        matchers: arguments.matchers.clone(),
-        ends_at: humantime::format_rfc3339_millis(ends_at).to_string(),
-        comment: arguments.comment.clone(),
-    };
+    let silence = new_silence(arguments, SystemTime::now())?;
     let added: SilenceAdded = client.post(&format!("{SILENCES}?force={}", arguments.force), &silence).await?;
     output.document(&added, |added| vec![added.silence_id.clone()])
+}
+
+fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<NewSilence> {
+    let time = |at| humantime::format_rfc3339_millis(at).to_string();
+    let length = |duration| humantime::format_duration(duration).to_string();
+    let ends_at = arguments.until.or(arguments.start.unwrap_or(now).checked_add(arguments.duration));
+    let ends_at = ends_at.filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000).context("--duration is too long")?;
+    Ok(NewSilence {
+        matchers: arguments.matchers.clone(),
+        starts_at: arguments.start.map(time),
+        ends_at: time(ends_at),
+        comment: arguments.comment.clone(),
+        recurrence: arguments
+            .every
+            .map(|every| Recurrence { every: length(every), duration: length(arguments.duration) }),
+    })
 }
 
 /// Lists silences.
@@ -153,6 +179,34 @@ mod tests {
             "would have silenced at least 412 alerts in the last 24 h, 12 of which triggered a notification (Read: 400), \
              on web-1, shop/db and 7 more; hides 2 open findings"
         );
+    }
+
+    #[test]
+    fn silence_can_start_later_and_recur() {
+        let periods = |flags: &str| {
+            let words = ["add", "rule=Read"].into_iter().chain(flags.split_whitespace());
+            let matches = SilenceArguments::augment_args(clap::Command::new("add")).try_get_matches_from(words).ok()?;
+            let arguments = clap::FromArgMatches::from_arg_matches(&matches).unwrap();
+            let silence = new_silence(&arguments, SystemTime::UNIX_EPOCH).ok()?;
+            Some(json!([silence.starts_at, silence.ends_at, silence.recurrence]))
+        };
+        assert_eq!(periods(""), Some(json!([null, "1970-01-01T01:00:00.000Z", null])));
+        assert_eq!(
+            periods("--start 2027-01-09T02:00:00Z"),
+            Some(json!(["2027-01-09T02:00:00.000Z", "2027-01-09T03:00:00.000Z", null]))
+        );
+        assert_eq!(
+            periods("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
+            Some(json!([null, "2027-02-01T00:00:00.000Z", {"every": "1day", "duration": "2h"}]))
+        );
+        for invalid in [
+            "--every 1day",
+            "--until 2027-02-01T00:00:00Z",
+            "--start 2027-01-09T02:00:00+01:00",
+            "--duration 9000years",
+        ] {
+            assert_eq!(periods(invalid), None, "{invalid}");
+        }
     }
 
     #[test]

@@ -67,16 +67,20 @@ pub struct Matcher {
     pub text: String,
 }
 
-/// A new silence that starts now.
+/// A new silence.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewSilence {
     /// Matchers as text.
     pub matchers: Vec<String>,
+    /// Default: now, by the clock of the cluster.
+    pub starts_at: Option<String>,
     /// End.
     pub ends_at: String,
     /// Reason.
     pub comment: String,
+    /// Limits it to periods, of which the first begins with the silence.
+    pub recurrence: Option<Recurrence>,
 }
 
 /// Response to a new silence.
