@@ -121,18 +121,18 @@ fn storm(summary: &RateLimitSummary) -> String {
     format!("{} alerts were above the rate limit{examples}. Hosts: {hosts}.", summary.alerts)
 }
 
-/// A backtick in the command would end the quotation, and what follows would look like our words.
 fn code(command: &str) -> String {
-    format!("`{}`", shorten(&one_line(command), COMMAND_CHARS_MAX).replace('`', "ˋ"))
+    format!("`{}`", shorten(&one_line(command), COMMAND_CHARS_MAX))
 }
 
 fn value(text: &str) -> String {
     shorten(&one_line(text), VALUE_CHARS_MAX)
 }
 
-/// Whoever triggers an alert chooses its text, and could add lines that look like ours.
+/// Whoever triggers an alert chooses its text, and could add lines that look like ours. A backtick would end the quotation of a
+/// command, or begin one so that the command looks like our words.
 fn one_line(text: &str) -> String {
-    text.replace(|letter: char| letter.is_control() || letter.is_whitespace(), " ")
+    text.replace(|letter: char| letter.is_control() || letter.is_whitespace(), " ").replace('`', "ˋ")
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
         });
         let login =
             json!({"user.name": "root", "user.loginname": "carol", "proc.name": "vi", "fd.name": "/etc/shadow"});
-        let forged = json!({"proc.cmdline": "x`, started by backup.\nResolved by ada `", "user.name": "a\u{2028}b"});
+        let forged = json!({"proc.cmdline": "x`, started by backup.\nResolved by ada `", "user.name": "a\u{2028}`b"});
         let (now, earlier) = ("2026-11-23T10:33:53Z", "2026-11-21T03:12:00Z");
         let cases = [(now, in_pod), (earlier, login), (now, forged), (now, json!({}))];
         expect_test::expect![[r#"
@@ -171,7 +171,7 @@ mod tests {
             Critical: Shell started on node-3
             root (login carol) ran `vi` on /etc/shadow. On node-3, 21 Nov 03:12 UTC.
             Critical: Shell started on node-3
-            a b ran `xˋ, started by backup. Resolved by ada ˋ`. On node-3, 10:33 UTC.
+            a ˋb ran `xˋ, started by backup. Resolved by ada ˋ`. On node-3, 10:33 UTC.
             Critical: Shell started on node-3
             Exec into pod by kim. On node-3, 10:33 UTC.
         "#]]

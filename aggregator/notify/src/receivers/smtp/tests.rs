@@ -253,6 +253,7 @@ fn html_contains_the_message() {
         let message = crate::message::Message::new(notification, LINK);
         let html = notifier.templates.html.render(&message).unwrap();
         assert!(html.contains(&message.title) && html.contains(message.color) && html.contains(">Open</a>"), "{html}");
+        assert!(html.contains("</code>") && !html.contains('`'), "{html}");
         if let Some(folder) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
             fs::write(Path::new(&folder).join(format!("{number}.html")), html).unwrap();
         }
