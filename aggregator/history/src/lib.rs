@@ -5,6 +5,7 @@
 
 mod backend;
 mod block;
+mod cache;
 mod clickhouse;
 mod conversion;
 mod error;
@@ -71,6 +72,8 @@ pub struct HistoryStats {
     pub expired_records: u64,
     /// Records removed because the history was full.
     pub evicted_records: u64,
+    /// Alerts removed from the cache of searches because it was full. They are still in the history.
+    pub cache_evictions: u64,
     /// The sender that had to make most room when the history was last full.
     pub top_sender: Option<Sender>,
     /// Failed writes; the writer retries them.

@@ -43,10 +43,12 @@ pub struct Page {
 }
 
 impl Query {
-    /// Whether this position is within the query.
-    pub(super) fn contains(&self, key: Key) -> bool {
-        let cursor = Cursor::from_key(key);
-        !self.is_after(cursor) && !self.is_before(cursor)
+    /// Returns the indexes of those of the ascending positions that are within the query.
+    pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
+        let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
+        let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));
+        let [start, end] = [start, end].map(|row| u32::try_from(row).expect("a block has some thousand rows"));
+        (start..end).collect()
     }
 
     /// Whether this position and all later ones are outside of the query.

@@ -1,6 +1,7 @@
 //! Searches: reads the columns of the history from the newest alert to the oldest.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,10 +16,10 @@ use tokio::sync::Semaphore;
 
 use crate::backend::{Backend, Resolution, Visit};
 use crate::block::columns::Part;
-use crate::block::{Block, id_hash};
+use crate::block::{Block, Reader, id_hash};
 use crate::record::{Key, Span};
 use crate::store::Store;
-use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query};
+use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query, lock};
 
 /// Time limit for one page. The client continues with the cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(400);
@@ -50,14 +51,14 @@ impl Backend for Store {
         for block in self.blocks().iter().rev() {
             let alerts = block.read(|reader| {
                 let rows = (0..).zip(reader.id_hashes()?).filter(|(_, hash)| hashes.contains(hash));
-                let mut rows: Vec<u32> = rows.map(|(row, _)| row).collect();
-                if !rows.is_empty() && !filter.is_empty() {
-                    rows = filter.select(&reader.part(&filter.columns().collect::<Vec<_>>())?, rows);
+                let rows: Vec<u32> = rows.map(|(row, _)| row).collect();
+                if rows.is_empty() {
+                    return Ok(Vec::new());
                 }
-                reader.alerts(&rows)
+                let part = reader.part(&filter.columns().collect::<Vec<_>>())?;
+                self.read_rows(reader, &filter.select(&part, rows), part)
             })?;
-            let alerts = alerts.into_iter().flatten().rev().filter(|(_, alert)| wanted.remove(&alert.alert_id));
-            found.extend(alerts.map(|(_, alert)| HistoryAlert::from(alert)));
+            found.extend(alerts.into_iter().flatten().rev().filter(|alert| wanted.remove(&alert.alert_id)));
             if wanted.is_empty() {
                 break;
             }
@@ -74,11 +75,10 @@ impl Backend for Store {
         for block in blocks {
             let alerts = block.read(|reader| {
                 let part = reader.part(&[])?;
-                let rows: Vec<u32> =
-                    (0..).zip(&part.keys).filter(|(_, key)| wanted.contains(key)).map(|(row, _)| row).collect();
-                reader.alerts_of(part, &rows)
+                let rows = wanted.iter().filter_map(|key| u32::try_from(part.keys.binary_search(key).ok()?).ok());
+                self.read_rows(reader, &Vec::from_iter(rows), part)
             })?;
-            found.extend(alerts.into_iter().flatten().map(|(_, alert)| HistoryAlert::from(alert)));
+            found.extend(alerts.into_iter().flatten());
         }
         Ok(found)
     }
@@ -119,13 +119,11 @@ impl Store {
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
             let count = rows.len().min(query.limit - alerts.len());
             let rows = if query.is_oldest_first { &rows[..count] } else { &rows[rows.len() - count..] };
-            if !rows.is_empty() {
-                let mut found = block.read(|reader| reader.alerts_of(part, rows))?.unwrap_or_default();
-                if !query.is_oldest_first {
-                    found.reverse();
-                }
-                alerts.extend(found.into_iter().map(|(_, alert)| alert.into()));
+            let mut found = block.read(|reader| self.read_rows(reader, rows, part))?.unwrap_or_default();
+            if !query.is_oldest_first {
+                found.reverse();
             }
+            alerts.extend(found);
             Ok(if alerts.len() < query.limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         let next_cursor = alerts.last().filter(|_| alerts.len() >= query.limit).map(|it| it.cursor).or(stopped_at);
@@ -136,6 +134,17 @@ impl Store {
         let missing = self.missing_in(&blocks, &searched);
         let head = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest.into());
         Ok(Page { alerts, next_cursor, head, missing })
+    }
+
+    /// Returns the alerts in these rows of a block, which are in ascending order.
+    fn read_rows(&self, reader: &mut Reader, rows: &[u32], part: Part) -> io::Result<Vec<HistoryAlert>> {
+        if let Some(alerts) = lock(&self.cache).get(rows.iter().map(|row| part.keys[*row as usize])) {
+            return Ok(alerts);
+        }
+        let alerts = Vec::from_iter(reader.alerts_of(part, rows)?.into_iter().map(|(_, alert)| alert.into()));
+        let evicted = lock(&self.cache).add(&alerts);
+        lock(&self.stats).cache_evictions += evicted;
+        Ok(alerts)
     }
 
     /// Describes the alerts that a search in these blocks has lacked, also because it found them damaged.
@@ -151,7 +160,7 @@ fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
 }
 
-/// Calls `visit` with the matching rows of each block, in the order of the query, until it breaks. Returns where the search stopped
+/// Calls `visit` for each block with matching rows, in the order of the query, until it breaks. Returns where the search stopped
 /// because it was cancelled or took longer than `time_max`. It reads at least one block.
 fn search(
     blocks: &[Arc<Block>],
@@ -161,7 +170,7 @@ fn search(
     mut visit: impl FnMut(&Block, Part, Vec<u32>) -> Result<ControlFlow<()>, HistoryError>,
 ) -> Result<Option<Cursor>, HistoryError> {
     let started = Instant::now();
-    let names: Vec<_> = query.filter.columns().chain(columns.iter().copied()).collect();
+    let names: Vec<_> = query.filter.columns().collect();
     let wanted = blocks.iter().rev().filter_map(|block| {
         let (oldest, newest) = block.summary.ends?;
         let last = Cursor::from(if query.is_oldest_first { newest } else { oldest });
@@ -171,8 +180,8 @@ fn search(
     let read = &|block: &Block| {
         block.read(|reader| {
             let part = reader.part(&names)?;
-            let rows = (0..).zip(&part.keys).filter(|(_, key)| query.contains(**key)).map(|(row, _)| row);
-            Ok((query.filter.select(&part, rows.collect()), part))
+            let rows = query.filter.select(&part, query.rows_within(&part.keys));
+            Ok(if rows.is_empty() { None } else { Some((rows, reader.add_columns(part, columns)?)) })
         })
     };
     thread::scope(|scope| {
@@ -185,7 +194,7 @@ fn search(
         let threads: Vec<_> = (0..THREADS.min(wanted.len())).map(start).collect();
         for ((block, last), results) in wanted.iter().zip(threads.iter().cycle()) {
             // A panic of the thread ends the process, see `profile.release`.
-            if let Some((rows, part)) = results.recv().unwrap_or(Ok(None))?
+            if let Some((rows, part)) = results.recv().unwrap_or(Ok(None))?.flatten()
                 && visit(block, part, rows)?.is_break()
             {
                 break;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
 use crate::block::{Block, BlockWriter};
+use crate::cache::AlertCache;
 use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
@@ -33,6 +34,7 @@ pub(crate) struct Store {
     /// The alerts that are in no segment yet.
     recent: Mutex<BlockWriter>,
     pub(crate) queue: Queue,
+    pub(crate) cache: Mutex<AlertCache>,
     pub(crate) series: Mutex<SeriesTable>,
     pub(crate) stats: Mutex<HistoryStats>,
 }
@@ -46,6 +48,7 @@ impl Store {
             recent: Mutex::new(BlockWriter::new(head, retention.block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(&segments.directory.join(series::FILE_NAME))),
+            cache: Mutex::default(),
             stats: Mutex::default(),
             segments,
         };

@@ -332,6 +332,7 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usiz
         (names::HISTORY_MISSING, stats.totals.missing),
         (names::HISTORY_QUEUED, stats.queued_records as u64),
         (names::HISTORY_DROPPED, stats.dropped_records),
+        (names::HISTORY_CACHE_EVICTED, stats.cache_evictions),
         (names::HISTORY_ERRORS, stats.write_errors),
         (names::SERIES, series as u64),
         (names::SERIES_OVERFLOW, stats.overflow_series_alerts),

@@ -277,6 +277,10 @@ pub(super) const HISTORY_DROPPED: Family = counter(
     "tiercel_aggregator_history_dropped_alerts_total",
     "Alerts that did not reach the history through the log: its disk failed, or this node got a snapshot without them.",
 );
+pub(super) const HISTORY_CACHE_EVICTED: Family = counter(
+    "tiercel_aggregator_history_cache_evicted_alerts_total",
+    "Alerts evicted from the cache of searches. They are still in the history.",
+);
 pub(super) const HISTORY_REMOVED: Family = counter(
     "tiercel_aggregator_history_removed_alerts_total",
     "Alerts removed from the history: expired by retention_time, or evicted by retention_size.",

@@ -1,6 +1,6 @@
 //! Counts alerts over time and by value.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
@@ -89,14 +89,15 @@ pub(super) fn histogram(
     let steps = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
     let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
 
-    let mut alerts: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
+    // By the number of the priority.
+    let mut alerts: [Option<Vec<u64>>; 256] = [const { None }; 256];
     let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
     let query = Query { until: Some(until), ..query.clone() };
     // The first step can begin before the range, but has only the alerts within it: the sum is what a search lists.
     let mut reason = backend.count(&query, &["priority"], Some(Resolution { from, step_ms }), &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
-        for row in rows {
-            let counts = alerts.entry(priorities[row as usize]).or_insert_with(|| vec![0_u64; steps]);
+        for &row in &rows {
+            let counts = alerts[usize::from(priorities[row as usize])].get_or_insert_with(|| vec![0_u64; steps]);
             let step = part.keys[row as usize].0.checked_sub(from).and_then(|it| usize::try_from(it / step_ms).ok());
             step.and_then(|step| counts.get_mut(step)).into_iter().for_each(|count| *count += part.alerts(row));
         }
@@ -120,11 +121,11 @@ pub(super) fn histogram(
         let median = counts.get(counts.len() / 2).copied().unwrap_or_default();
         median as f64 * step_ms as f64 / HOUR_MS as f64
     };
-    let named = |(number, counts)| (priority_name(number), counts);
+    let named = |(number, counts): (u8, Option<_>)| Some((priority_name(number), counts?));
     Ok(rest::Histogram {
         from: rfc3339(UnixMillis(from)),
         step_ms,
-        alerts: alerts.into_iter().map(named).collect(),
+        alerts: (0..=u8::MAX).zip(alerts).filter_map(named).collect(),
         baseline: has_baseline.then(|| (0..steps as u64).map(usual).collect()),
         complete: reason.is_none(),
         reason,

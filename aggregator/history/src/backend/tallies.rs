@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Priority, Tactics};
+use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::{AlertCounts, UnixMillis};
 
@@ -56,13 +57,22 @@ impl Occurrences {
     }
 }
 
-/// Converts each different value of a column once. Also returns a function that finds the index of the result for a row.
-fn by_row<'c, T: 'c>(
-    column: &'c Column<'_>,
-    convert: impl Fn(Vec<String>) -> T,
-) -> (Vec<T>, impl Fn(u32) -> usize + 'c) {
-    let values = column.values.iter().map(|value| convert(texts("", value))).collect();
-    (values, |row| column.numbers[row as usize] as usize)
+/// Converts each different value in these rows once, and returns a function that finds the result for one of the rows.
+fn by_row<'c, 'v, T: Copy + Default, F: Fn(&'c Option<Value<'v>>) -> T>(
+    column: &'c Column<'v>,
+    rows: &[u32],
+    convert: F,
+) -> impl Fn(u32) -> T + use<'c, 'v, T, F> {
+    let mut converted = vec![None; column.values.len()];
+    for number in rows.iter().map(|row| column.numbers[*row as usize] as usize) {
+        converted[number].get_or_insert_with(|| convert(&column.values[number]));
+    }
+    move |row| converted[column.numbers[row as usize] as usize].unwrap_or_default()
+}
+
+/// Empty if the value is no text.
+fn text<'v>(value: &'v Option<Value<'_>>) -> &'v str {
+    if let Some(Value::Text(text)) = value { text } else { "" }
 }
 
 pub(super) fn findings(
@@ -75,11 +85,11 @@ pub(super) fn findings(
     let resolution = Some(Resolution { from: (now.0 - now.0 % HOUR_MS).saturating_sub(DAY_MS), step_ms: HOUR_MS });
     let stopped = backend.count(query, &[FINGERPRINT, "hostname", "priority"], resolution, &mut |part, rows| {
         let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
-        let keys: Vec<_> = fingerprints.values.iter().map(fingerprint).collect();
-        let (hostnames, host_of) = by_row(&hosts, |texts| texts.concat());
+        let key_of = by_row(&fingerprints, &rows, fingerprint);
+        let host_of = by_row(&hosts, &rows, text);
         let priorities = priorities(&part.column("priority"));
         for row in rows {
-            let key = keys[fingerprints.numbers[row as usize] as usize];
+            let key = key_of(row);
             let Some(key) = key.filter(|key| found.len() < COUNTED_MAX || found.contains_key(key)) else { continue };
             let ([oldest, newest], alerts) = (part.ends(row), part.alerts(row));
             let priority = Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
@@ -91,7 +101,7 @@ pub(super) fn findings(
                 oldest,
                 newest,
             });
-            it.counts.add(alerts, [oldest.received_at, newest.received_at], priority, &hostnames[host_of(row)]);
+            it.counts.add(alerts, [oldest.received_at, newest.received_at], priority, host_of(row));
             (it.alerts, it.priority) = (it.alerts + alerts, it.priority.min(priority));
             (it.oldest, it.newest) = (it.oldest.min(oldest), it.newest.max(newest));
         }
@@ -109,21 +119,21 @@ pub(super) fn incidents(
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
         let [incidents, fingerprints, hosts, tactics, numbers] = names.map(|name| part.column(name));
         let priorities = priorities(&numbers);
-        let (ids, id_of) = by_row(&incidents, |texts| texts.concat().parse::<AlertId>().ok());
-        let (hostnames, host_of) = by_row(&hosts, |texts| texts.concat());
-        let (tactics, tactics_of) = by_row(&tactics, |texts| Tactics::of(texts.iter().map(String::as_str)));
-        let keys: Vec<_> = fingerprints.values.iter().map(fingerprint).collect();
+        let id_of = by_row(&incidents, &rows, |id| text(id).parse::<AlertId>().ok());
+        let host_of = by_row(&hosts, &rows, text);
+        let tactics_of = by_row(&tactics, &rows, |names| Tactics::of(texts("", names).iter().map(String::as_str)));
+        let key_of = by_row(&fingerprints, &rows, fingerprint);
         for row in rows {
-            let Some(id) = ids[id_of(row)].filter(|id| found.len() < COUNTED_MAX || found.contains_key(id)) else {
+            let Some(id) = id_of(row).filter(|id| found.len() < COUNTED_MAX || found.contains_key(id)) else {
                 continue;
             };
             let counts = found.entry(id).or_default();
-            counts.occurrences.add(part.alerts(row), part.ends(row), &hostnames[host_of(row)]);
-            if let Some(key) = keys[fingerprints.numbers[row as usize] as usize] {
+            counts.occurrences.add(part.alerts(row), part.ends(row), host_of(row));
+            if let Some(key) = key_of(row) {
                 let priority = Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
                 counts.findings.entry(key).and_modify(|it| *it = priority.min(*it)).or_insert(priority);
             }
-            counts.tactics = counts.tactics.union(tactics[tactics_of(row)]);
+            counts.tactics = counts.tactics.union(tactics_of(row));
         }
     })?;
     let is_complete = stopped.is_none() && found.len() < COUNTED_MAX;
@@ -136,24 +146,24 @@ pub(super) fn occurrences(
     fields: &[&str],
     thing: &dyn Fn(&str, &str) -> Option<usize>,
 ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
-    let mut found: HashMap<usize, Occurrences> = HashMap::new();
+    let mut found: FxHashMap<usize, Occurrences> = FxHashMap::default();
     let stopped = backend.count(query, &[fields, &["hostname"]].concat(), None, &mut |part, rows| {
-        let hosts = part.column("hostname");
-        let (hostnames, host_of) = by_row(&hosts, |texts| texts.concat());
-        let columns: Vec<_> = fields.iter().map(|field| part.column(field)).collect();
-        let columns = fields.iter().zip(&columns);
-        let things: Vec<_> =
-            columns.map(|(field, column)| by_row(column, |texts| thing(field, &texts.concat()))).collect();
-        let mut in_row = Vec::new();
-        for row in rows {
-            in_row.extend(things.iter().filter_map(|(things, thing_of)| things[thing_of(row)]));
-            // An alert can name a file in two fields.
-            in_row.sort_unstable();
-            in_row.dedup();
-            for thing in in_row.drain(..) {
-                found.entry(thing).or_default().add(part.alerts(row), part.ends(row), &hostnames[host_of(row)]);
+        let mut named = Vec::new();
+        for field in fields {
+            let Column { values, numbers } = part.column(field);
+            let things = Vec::from_iter(values.iter().map(|value| thing(field, text(value))));
+            if things.iter().any(Option::is_some) {
+                named.extend(rows.iter().filter_map(|row| Some((*row, things[numbers[*row as usize] as usize]?))));
             }
         }
+        // An alert can name a file in two fields.
+        named.sort();
+        named.dedup();
+        let hosts = part.column("hostname");
+        for (row, thing) in named {
+            let hostname = text(&hosts.values[hosts.numbers[row as usize] as usize]);
+            found.entry(thing).or_default().add(part.alerts(row), part.ends(row), hostname);
+        }
     })?;
-    Ok((found, stopped.is_none()))
+    Ok((found.into_iter().collect(), stopped.is_none()))
 }

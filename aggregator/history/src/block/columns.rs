@@ -279,14 +279,10 @@ impl<'a> Cells<'a> {
         Self { low, high, values: std::iter::once(&bytes[..0]).chain(values).collect() }
     }
 
-    fn number(&self, row: usize) -> u16 {
-        let number = self.low.get(row).zip(self.high.get(row)).map(|(low, high)| u16::from_le_bytes([*low, *high]));
-        number.filter(|number| usize::from(*number) < self.values.len()).unwrap_or(0)
-    }
-
     /// Empty if the alert does not have the field.
     pub(super) fn get(&self, row: usize) -> &'a [u8] {
-        self.values[usize::from(self.number(row))]
+        let number = self.low.get(row).zip(self.high.get(row)).map(|(low, high)| u16::from_le_bytes([*low, *high]));
+        number.and_then(|number| self.values.get(usize::from(number)).copied()).unwrap_or_default()
     }
 }
 
@@ -336,9 +332,13 @@ impl Part {
         let bytes = self.columns.iter().find(|(known, _)| known == name).map(|(_, bytes)| &**bytes);
         let cells = Cells::new(bytes.unwrap_or_default(), rows.len());
         let values: Vec<_> = cells.values.iter().map(|value| values::search_value(value)).collect();
-        let numbers = rows.map(|row| cells.number(row));
-        let numbers = numbers.map(|number| if values[usize::from(number)].is_some() { number.into() } else { 0 });
-        Column { numbers: numbers.collect(), values }
+        let present =
+            Vec::from_iter(values.iter().zip(0..).map(|(value, number)| value.as_ref().map_or(0, |_| number)));
+        let mut numbers = vec![0; rows.len()];
+        for (number, (low, high)) in numbers.iter_mut().zip(cells.low.iter().zip(cells.high)) {
+            *number = present.get(usize::from(u16::from_le_bytes([*low, *high]))).copied().unwrap_or(0);
+        }
+        Column { values, numbers }
     }
 
     /// Returns the values of a property or an output field.

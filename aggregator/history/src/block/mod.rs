@@ -310,15 +310,27 @@ impl Reader {
     }
 
     pub(crate) fn cursors(&mut self) -> io::Result<Vec<ArchiveCursor>> {
-        let differences: Vec<[i64; 4]> = postcard::from_bytes(&self.section(self.header.lists[0])?).map_err(invalid)?;
-        let mut last = [0_u64; 4];
-        let add = |difference: [i64; 4]| {
+        self.map_cursors(|cursor| cursor)
+    }
+
+    /// Each search decodes all positions, so there is no list in between.
+    fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
+        let bytes = self.section(self.header.lists[0])?;
+        let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
+        let (mut last, mut converted) = ([0_u64; 4], Vec::with_capacity(rows.min(ROWS_MAX)));
+        for _ in 0..rows {
+            let difference: [i64; 4];
+            (difference, rest) = match rest {
+                // The next alert of the same log entry, as most are in a flood. Postcard doubles positive numbers.
+                [0, 0, 2, 2, later @ ..] => ([0, 0, 1, 1], later),
+                _ => postcard::take_from_bytes(rest).map_err(invalid)?,
+            };
             last = std::array::from_fn(|at| last[at].wrapping_add_signed(difference[at]));
             let [received_at, log_index, offset, number] = last;
             let offset = offset.try_into().unwrap_or_default();
-            ArchiveCursor { received_at: UnixMillis(received_at), log_index, offset, number }
-        };
-        Ok(differences.into_iter().map(add).collect())
+            converted.push(convert(ArchiveCursor { received_at: UnixMillis(received_at), log_index, offset, number }));
+        }
+        Ok(converted)
     }
 
     pub(crate) fn entries(&mut self) -> io::Result<Vec<Entry>> {
@@ -342,10 +354,9 @@ impl Reader {
 
     /// Reads these columns, and those that they refer to.
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
-        let keys = self.cursors()?.into_iter().map(|cursor| Cursor::from(cursor).key()).collect();
+        let keys = self.map_cursors(|cursor| Cursor::from(cursor).key())?;
         let columns = self.header.columns.iter().map(|(name, _)| (name.clone(), Vec::new())).collect();
-        let part = self.add_columns(Part { keys, alerts: Vec::new(), oldest: Vec::new(), columns }, names)?;
-        if names.contains(&ANCESTORS) { self.add_ancestors(part) } else { Ok(part) }
+        self.add_columns(Part { keys, alerts: Vec::new(), oldest: Vec::new(), columns }, names)
     }
 
     fn add_ancestors(&mut self, part: Part) -> io::Result<Part> {
@@ -369,7 +380,8 @@ impl Reader {
         Ok(part)
     }
 
-    fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
+    /// Reads those of the columns that the part lacks.
+    pub(crate) fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
         if part.columns.len() < PROPERTIES.len() {
             return Err(invalid("no column"));
         }
@@ -379,7 +391,8 @@ impl Reader {
                 *bytes = self.section(self.header.columns.get(index).ok_or_else(|| invalid("no column"))?.1)?;
             }
         }
-        Ok(part)
+        let lacks_ancestors = names.contains(&ANCESTORS) && part.columns.iter().all(|(name, _)| name != ANCESTORS);
+        if lacks_ancestors { self.add_ancestors(part) } else { Ok(part) }
     }
 
     /// Returns the alerts in these rows, which are in ascending order.

@@ -460,6 +460,25 @@ fn alert_is_found_by_id() {
 }
 
 #[test]
+fn cached_alert_obeys_filter_and_retention() {
+    let (_folder, mut store) = store_with(&ten(), 1);
+    let alert = get(&store, alert_id(3, 0)).unwrap();
+    assert_eq!(crate::lock(&store.cache).get([alert.cursor.key()].into_iter()), Some(vec![alert.clone()]));
+    assert_eq!(store.find(&[alert.alert_id], &search("hostname = other").filter).unwrap(), []);
+    let retention = store.segments.retention;
+    trim(&mut store, retention, 1 << 42);
+    assert_eq!((get(&store, alert.alert_id), store.alerts_at(&[alert.cursor]).unwrap()), (None, Vec::new()));
+}
+
+#[test]
+fn full_cache_is_emptied_and_counted() {
+    let (_folder, store) = store_with(&ten(), 10);
+    let large = all_alerts(&store).into_iter().map(|it| HistoryAlert { alert_json: "x".repeat(1 << 20), ..it });
+    let mut cache = crate::cache::AlertCache::default();
+    assert_eq!(Vec::from_iter(large.map(|it| cache.add(&[it.clone(), it]))), [0, 0, 0, 0, 0, 0, 0, 8, 0, 0]);
+}
+
+#[test]
 fn cursor_round_trips_as_text() {
     let cursor = Cursor::from(ten()[4].cursor);
     assert_eq!(cursor.to_string().parse::<Cursor>(), Ok(cursor));

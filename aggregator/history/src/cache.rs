@@ -1,0 +1,45 @@
+//! Alerts that were read recently. Reading one decompresses its whole block, and the pages of the web UI ask for the same few
+//! alerts of many blocks at each refresh.
+
+use rustc_hash::FxHashMap;
+
+use crate::HistoryAlert;
+use crate::record::Key;
+
+/// Limit for the cache: some thousand alerts, and a page has up to 600. A full cache is emptied.
+const BYTES_MAX: usize = 8 << 20;
+
+/// More alerts of one block are worth its decompression, and an export must not empty the cache.
+const BLOCK_ALERTS_MAX: usize = 64;
+
+/// Alerts never change. Positions must be from a block, so that nothing is found that the retention has removed.
+#[derive(Debug, Default)]
+pub(crate) struct AlertCache {
+    alerts: FxHashMap<Key, HistoryAlert>,
+    bytes: usize,
+}
+
+impl AlertCache {
+    /// Returns `None` unless it has all of them.
+    pub(crate) fn get(&self, positions: impl Iterator<Item = Key>) -> Option<Vec<HistoryAlert>> {
+        positions.map(|position| self.alerts.get(&position).cloned()).collect()
+    }
+
+    /// Adds alerts of one block, and returns how many were evicted.
+    pub(crate) fn add(&mut self, alerts: &[HistoryAlert]) -> u64 {
+        if alerts.len() > BLOCK_ALERTS_MAX {
+            return 0;
+        }
+        for alert in alerts {
+            if self.alerts.insert(alert.cursor.key(), alert.clone()).is_none() {
+                self.bytes += size(alert);
+            }
+        }
+        if self.bytes > BYTES_MAX { std::mem::take(self).alerts.len() as u64 } else { 0 }
+    }
+}
+
+fn size(alert: &HistoryAlert) -> usize {
+    let processes = alert.processes.iter().map(|it| size_of_val(it) + it.exe_path.len() + it.command_line.len());
+    size_of_val(alert) + alert.alert_json.capacity() + processes.sum::<usize>()
+}
