@@ -164,7 +164,7 @@ bench-cluster: ## measure throughput, failover and memory of three aggregators, 
 
 bench-web: ## measure how long Overview and an incident take to load with 1,000,000 alerts
 	@dev/setup.sh test
-	$(CARGO) build --profile $(PROFILE) --locked $(PROGRAMS) -p tiercel-loadtest
+	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercelctl -p tiercel-loadtest
 	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations attacks_of_a_day -- --nocapture
 
 fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each

@@ -192,6 +192,8 @@ pub struct QueueSection {
     pub rows: Vec<QueueRow>,
     /// Number of all rows.
     pub total: usize,
+    /// Number of the incidents or findings in all rows.
+    pub items: usize,
 }
 
 /// Incidents with the same findings, or one finding, on one or several resources.

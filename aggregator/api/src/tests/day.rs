@@ -161,6 +161,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
             assert!((1..=3).contains(&messages), "seed {seed}: attack {attack} has {messages} messages");
         }
         let queue = day.get("/queue", &[]).await;
+        let open = day.get("/incidents", &[("status", "open")]).await;
+        assert_eq!(queue["incidents"]["items"], open["total"], "seed {seed}");
         let backups = items(&queue["incidents"]["rows"])
             .iter()
             .filter(|row| text(&row["items"][0]["name"]).ends_with("service cron"));

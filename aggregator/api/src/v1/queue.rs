@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use actix_web::web;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{Fingerprint, Priority, Tactics};
 use tiercel_history::HistoryAlert;
 use tiercel_rest as rest;
@@ -52,7 +53,7 @@ pub(crate) async fn show(
         let statuses = incidents.iter().map(|it| (Arc::clone(it), state.status_of_incident(&it.findings, now)));
         waiting.extend(statuses.filter(|(_, status)| *status <= Acknowledged));
     });
-    let members: HashSet<u128> = waiting.iter().flat_map(|(it, _)| &it.findings).map(|it| it.fingerprint).collect();
+    let members: FxHashSet<u128> = waiting.iter().flat_map(|(it, _)| &it.findings).map(|it| it.fingerprint).collect();
     let mut entries =
         findings::select(&api, |key, status| matches!(status, Some(Open | Acknowledged)) || members.contains(&key));
     let (latest, are_findings_complete) = findings::count_within(&api, &query, &mut entries).await?;
@@ -67,6 +68,7 @@ pub(crate) async fn show(
         let [incidents, findings, acknowledged] = sections.map(|rows| rest::QueueSection {
             rows: rows.iter().take(ROWS_MAX).map(|row| describe(row, &alerts, &undelivered)).collect(),
             total: rows.len(),
+            items: rows.iter().map(Vec::len).sum(),
         });
         rest::Queue { incidents, findings, acknowledged, complete: are_incidents_complete && are_findings_complete }
     });
@@ -76,9 +78,9 @@ pub(crate) async fn show(
 fn items<'a>(
     incidents: &'a [(Arc<Incident>, FindingStatus)],
     entries: &'a [Entry],
-    members: &HashSet<u128>,
+    members: &FxHashSet<u128>,
 ) -> Vec<Item<'a>> {
-    let by_fingerprint: HashMap<u128, &Entry> = entries.iter().map(|entry| (entry.0, entry)).collect();
+    let by_fingerprint: FxHashMap<u128, &Entry> = entries.iter().map(|entry| (entry.0, entry)).collect();
     let incidents = incidents.iter().map(|(incident, status)| Item {
         incident: Some(incident),
         findings: incident.findings.iter().filter_map(|it| by_fingerprint.get(&it.fingerprint).copied()).collect(),
@@ -103,7 +105,7 @@ fn items<'a>(
 /// says nothing: noise has the most.
 fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
     items.sort_by_key(|item| (Reverse(item.last_at), item.findings[0].0));
-    let mut rows: HashMap<_, Row<'_>> = HashMap::new();
+    let mut rows: FxHashMap<_, Row<'_>> = FxHashMap::default();
     for item in items {
         let keys = item
             .findings

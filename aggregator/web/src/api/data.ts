@@ -1,5 +1,5 @@
 /** Data of a component: loads it, keeps the old one while loading, and refreshes it. */
-import { useCallback, useEffect, useRef, useState } from "preact/hooks";
+import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, RequestError, revision } from "./client";
 
 export interface Data<T> {
@@ -48,7 +48,8 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
     }
   }, [path]);
 
-  useEffect(() => {
+  // The server works while the browser draws the page.
+  useLayoutEffect(() => {
     load();
     return () => running.current?.abort();
   }, [load, revision.value]);

@@ -1,15 +1,12 @@
 /** What concerns all pages: no connection, no leader, and a change that failed. */
 import { changeError, revision, staleAt, unavailableSince } from "../api/client";
-import { useData } from "../api/data";
-import type { Status } from "../api/types";
+import { clusterStatus } from "../api/status";
 import { clock } from "../format";
 import { href } from "../url";
 import { Notice } from "./states";
 
-const REFRESH_MS = 15_000;
-
 export function Banners() {
-  const status = useData<Status>("/v1/status", REFRESH_MS).value;
+  const status = clusterStatus.value;
   return (
     <div class="banners">
       {unavailableSince.value !== null && (

@@ -30,7 +30,8 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   const [errors, setErrors] = useState<ConditionError[]>([]);
   const [caret, setCaret] = useState<number | null>(null);
   const [selected, select] = useState(-1);
-  const fields = useData<Fields>("/v1/fields").value?.fields ?? [];
+  const [isUsed, setUsed] = useState(false);
+  const fields = useData<Fields>(isUsed ? "/v1/fields" : null).value?.fields ?? [];
   const suggestions = useSuggestions(text, caret, fields);
   const isOpen = suggestions.length > 0;
 
@@ -120,6 +121,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
         }}
         onKeyDown={onKeyDown}
         onScroll={(event) => highlighted.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
+        onFocus={() => setUsed(true)}
         onBlur={() => setCaret(null)}
       />
       <span class="hint">{hint ?? (text ? "" : <kbd>/</kbd>)}</span>

@@ -79,7 +79,7 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
             {plural(alerts, "alert")}
           </a>{" "}
           of {plural(findings, "finding")} in the history.{" "}
-          {!rejection && "No other open finding and no known attack matches."}
+          {!rejection && "No other finding that is open or resolved as attack matches."}
         </p>
       )}
       {rejection && (

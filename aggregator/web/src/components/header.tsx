@@ -1,7 +1,8 @@
 /** One line: pages, with a number only where action is needed, the time, and the user. */
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import { logOut, session } from "../api/session";
+import { clusterStatus } from "../api/status";
 import type { Agents, Silence, Status } from "../api/types";
 import { dayClock, isUtc, visible, zoneName } from "../format";
 import { areKeysActive, toggleKeys } from "../keys";
@@ -20,7 +21,11 @@ export function pageLink(page: Page): string {
 export function Header() {
   const agents = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value;
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS).value;
-  const components = useData<Status>("/v1/status", REFRESH_MS).value?.components ?? [];
+  const status = useData<Status>("/v1/status", REFRESH_MS).value;
+  useLayoutEffect(() => {
+    clusterStatus.value = status;
+  }, [status]);
+  const components = status?.components ?? [];
   const unhealthy = (isOfReceiver: boolean) => {
     const found = components.filter(({ state, node }) => state !== "ok" && (node === null) === isOfReceiver);
     const reasons = found.map(({ name, state, since, reason }) => `${name}: ${state} since ${since}: ${reason}`);

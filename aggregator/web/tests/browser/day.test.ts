@@ -72,6 +72,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(names.slice(0, 3)).toEqual([`${web}, service php-fpm8.2`, login, "shop/checkout"]);
     await page.getByText("new: kworkerd, xmrig").waitFor();
     await checkAccessibility("day-overview");
+    const open = ctl("incidents", "list", "--status=open", "--limit=1000", "-ojson").trim().split("\n").length;
+    await page.getByRole("heading", { name: `${open} incidents` }).waitFor();
+    const places = page.locator(".queue details").first();
+    await places.locator("summary").click();
+    await places.getByRole("link").nth(1).waitFor();
     await checkNumber(page.locator(".legend .critical"));
     const noisiest = page.locator(".noisiest li").first();
     await checkNumber(noisiest.getByRole("link"), await noisiest.innerText());
@@ -128,6 +133,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(ctl("incidents", "show", id)).toMatch(/\(resolved\).*tee \/etc\/ld.so.preload/s);
     await page.goto("/");
     await page.getByRole("link", { name: "shop/checkout" }).waitFor();
+    await page.getByText("new: kworkerd, xmrig").waitFor();
     expect(await page.getByText(login).count()).toBe(0);
   });
 
@@ -139,7 +145,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.getByLabel("Propose an exception").check();
     await page
       .getByText(
-        /Removes [\d,]+ alerts of \d+ findings? in the history. No other open finding and no known attack matches/,
+        /Removes [\d,]+ alerts of \d+ findings? in the history. No other finding that is open or resolved as attack matches/,
       )
       .waitFor();
     await page.getByLabel("Reason").fill("The bank");
@@ -169,28 +175,54 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   });
 });
 
-// A benchmark, which needs an optimized build: `make bench-web`.
-test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { timeout: 600_000 }, async () => {
-  const links = await page
-    .locator("tbody.incidents a.rule")
-    .evaluateAll((all) => all.map((it) => it.getAttribute("href") ?? ""));
-  const times: Record<string, number[]> = {};
-  const load = async (name: string, path: string, selectors: Record<string, string>) => {
-    await page.goto(path, { waitUntil: "commit" });
-    for (const [part, selector] of Object.entries(selectors)) {
-      const shown = await page.waitForFunction((it) => document.querySelector(it) && performance.now(), selector);
-      times[`${name}, ${part}`] = [...(times[`${name}, ${part}`] ?? []), Number(await shown.jsonValue())];
-    }
-    await page.waitForLoadState("networkidle");
+/** The parts of the pages, each with an element that it has only when its data has arrived. */
+const PARTS = {
+  Overview: { queue: ".queue tr", chart: ".over-time figcaption" },
+  Incident: { timeline: ".entries li", artifacts: ".artifacts dd" },
+};
+
+/** Runs in the page, because waiting from outside would take its CPU. Measures from the navigation or click until a part is drawn. */
+function measureParts(selectors: string[]) {
+  let start = 0;
+  let shown: string[] = [];
+  const restart = ({ timeStamp }: Event) => {
+    start = timeStamp;
+    performance.clearMeasures();
   };
-  for (let round = 0; round < 40; round++) {
-    await load("Overview", "/", { queue: ".queue tr", chart: ".over-time figcaption" });
-    await load("Incident", links[round % links.length] ?? "", { timeline: ".entries li", artifacts: ".artifacts dd" });
+  addEventListener("click", restart, true);
+  new MutationObserver(() => {
+    const present = selectors.filter((it) => document.querySelector(it));
+    for (const selector of present.filter((it) => !shown.includes(it))) {
+      requestAnimationFrame(() => setTimeout(() => performance.measure(selector, { start })));
+    }
+    shown = present;
+  }).observe(document, { childList: true, subtree: true });
+}
+
+// A benchmark, which needs an optimized build: `make bench-web`.
+test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { timeout: 900_000 }, async () => {
+  await page.addInitScript(measureParts, Object.values(PARTS).flatMap(Object.values));
+  const times: Record<string, number[]> = {};
+  const load = async (name: keyof typeof PARTS, how: string, navigation: Promise<unknown>) => {
+    await navigation;
+    await new Promise((resolve) => setTimeout(resolve, 700));
+    for (const [part, selector] of Object.entries(PARTS[name])) {
+      const time = await page.waitForFunction((it) => performance.getEntriesByName(it)[0]?.duration, selector);
+      const key = `${name} ${how}, ${part}`;
+      times[key] = [...(times[key] ?? []), Number(await time.jsonValue())];
+    }
+  };
+  for (let row = 0; row < Number(process.env.ROUNDS ?? 40); row++) {
+    await load("Overview", "from its URL", page.goto("/"));
+    await load("Incident", "after a click", page.locator("tbody.incidents a.rule").nth(row).click());
+    await load("Incident", "from its URL", page.goto(page.url()));
+    await load("Overview", "after a click", page.getByRole("link", { name: "Overview" }).click());
   }
-  for (const [name, all] of Object.entries(times)) {
-    const [median, p95] = [0.5, 0.95].map((part) =>
-      all.toSorted((a, b) => a - b)[Math.ceil(part * all.length) - 1]?.toFixed(),
-    );
-    process.stdout.write(`${name}: median ${median} ms, p95 ${p95} ms from the start of the navigation\n`);
+  for (const [name, all] of Object.entries(times).sort()) {
+    const sorted = all.toSorted((a, b) => a - b);
+    const [median, p95 = 0, most] = [0.5, 0.95, 1].map((it) => Math.round(sorted[Math.ceil(it * all.length) - 1] ?? 0));
+    const goal = p95 < 300 ? "reached" : "MISSED";
+    process.stdout.write(`${name}: median ${median} ms, p95 ${p95} ms (goal of 300 ${goal}), slowest ${most} ms\n`);
   }
+  expect(problems).toEqual([]);
 });

@@ -1,4 +1,5 @@
 /** The cluster, browsers with logged-in users, and what every page must fulfil. */
+import { createHash, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -30,8 +31,12 @@ export function member(position: number): Member {
 }
 
 export async function launch(): Promise<Browser> {
+  // Chromium caches no files of a server that it does not trust.
+  const { publicKey } = new X509Certificate(readFileSync(environment("TIERCEL_SERVER_CERT")));
+  const key = createHash("sha256").update(publicKey.export({ type: "spki", format: "der" }));
   // Tests run as root in containers, where Chromium has no sandbox.
-  return chromium.launch({ executablePath: environment("CHROMIUM"), args: ["--no-sandbox"] });
+  const args = ["--no-sandbox", `--ignore-certificate-errors-spki-list=${key.digest("base64")}`];
+  return chromium.launch({ executablePath: environment("CHROMIUM"), args });
 }
 
 /** Writes a picture of the page, for comparison with its design. */

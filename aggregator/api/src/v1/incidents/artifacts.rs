@@ -38,8 +38,8 @@ fn artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
         _ if value.starts_with('/') => Some((Kind::File, value)),
         "fd.sip" => Some((Kind::Address, value)).filter(|_| value.parse::<std::net::IpAddr>().is_ok()),
         "fd.name" => value
-            .rsplit_once("->")
-            .filter(|(_, server)| server.contains(':'))
+            .rsplit_once('>')
+            .filter(|(client, server)| client.ends_with('-') && server.contains(':'))
             .map(|(_, server)| (Kind::Address, server)),
         _ => None,
     }

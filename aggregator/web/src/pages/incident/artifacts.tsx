@@ -1,6 +1,6 @@
 /** The programs, files and addresses of an incident: whether each is new, and where else it occurs. */
-import { useEffect } from "preact/hooks";
-import { useData } from "../../api/data";
+import { useEffect, useRef } from "preact/hooks";
+import { type Data, useData } from "../../api/data";
 import type { Artifact, Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { quote } from "../../condition";
@@ -19,11 +19,18 @@ const AROUND_MS = 600_000;
 export const isRemarkable = (it: Artifact) =>
   it.new && !(it.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(it.value));
 
-export function Artifacts({ incident }: Pick<IncidentDetails, "incident">) {
-  const data = useData<ArtifactsType>(`/v1/incidents/${incident.id}/artifacts`);
+/** Each request searches the whole history, so it is repeated only when the number of findings changes. */
+export function useArtifacts(id: string, findings: number | undefined): Data<ArtifactsType> {
+  const data = useData<ArtifactsType>(`/v1/incidents/${id}/artifacts`);
+  const known = useRef(findings);
   useEffect(() => {
-    if (data.value) data.reload();
-  }, [incident.findings.length]);
+    if (known.current !== undefined && known.current !== findings) data.reload();
+    known.current = findings;
+  }, [findings]);
+  return data;
+}
+
+export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> & { data: Data<ArtifactsType> }) {
   const shifted = (time: string, by: number) => new Date(Date.parse(time) + by).toISOString();
   const hosts = `hostname in (${incident.hostnames.map(quote).join(", ")})`;
   return (

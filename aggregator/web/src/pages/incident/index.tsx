@@ -2,15 +2,15 @@
 import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
-import { useData } from "../../api/data";
-import type { IncidentDetails, Note, TimelineEntry } from "../../api/types";
+import { type Data, useData } from "../../api/data";
+import type { Artifacts as ArtifactsType, IncidentDetails, Note, TimelineEntry } from "../../api/types";
 import { FindingButtons, type Subject, useFindingKeys } from "../../components/finding-actions";
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
 import { Loaded, Notice } from "../../components/states";
 import { clock, count, dayClock, plural, title, visible } from "../../format";
 import { alertsHref, href, navigate, path } from "../../url";
-import { Artifacts } from "./artifacts";
+import { Artifacts, useArtifacts } from "./artifacts";
 import "./incident.css";
 
 const REFRESH_MS = 10_000;
@@ -18,6 +18,7 @@ const REFRESH_MS = 10_000;
 export function IncidentPage() {
   const id = path.value.slice("/incidents/".length);
   const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
+  const artifacts = useArtifacts(id, details.value?.timeline.length);
   // The first message links here before it is known whether further findings will follow.
   useEffect(() => {
     if (details.error?.status === 404) navigate(`/alerts/${id}`, true);
@@ -25,7 +26,7 @@ export function IncidentPage() {
   return (
     <main class="incident page">
       <Loaded data={details} rows={10}>
-        {(value) => <Report {...value} />}
+        {(value) => <Report details={value} artifacts={artifacts} />}
       </Loaded>
     </main>
   );
@@ -41,7 +42,7 @@ function subjectOf({ incident, timeline }: IncidentDetails): Subject {
   return { name: incident.name, findings, incident: incident.id };
 }
 
-function Report(details: IncidentDetails) {
+function Report({ details, artifacts }: { details: IncidentDetails; artifacts: Data<ArtifactsType> }) {
   const { incident, origin, notified, timeline, tree, notes, missing } = details;
   const [marked, mark] = useState<number | null>(null);
   const subject = subjectOf(details);
@@ -116,7 +117,7 @@ function Report(details: IncidentDetails) {
                 ),
               )}
           </ol>
-          <Artifacts incident={incident} />
+          <Artifacts incident={incident} data={artifacts} />
         </div>
         {tree.processes.length > 0 && (
           <section class="processes">

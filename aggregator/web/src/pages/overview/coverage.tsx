@@ -1,6 +1,8 @@
 /** Whether no alerts means no attack: agents, receivers and nodes that do not work. */
+
 import { useData } from "../../api/data";
-import type { Agents, Receivers, Status } from "../../api/types";
+import { clusterStatus } from "../../api/status";
+import type { Agents, Receivers } from "../../api/types";
 import { age, count, visible } from "../../format";
 import { href } from "../../url";
 import { type AgentState, stateOf } from "../agents/state";
@@ -32,7 +34,7 @@ export function Coverage() {
   // In the whole list, stopped agents come before them.
   const connected = useData<Agents>("/v1/agents?state=connected&limit=100", REFRESH_MS).value;
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS).value?.receivers;
-  const status = useData<Status>("/v1/status", REFRESH_MS).value;
+  const status = clusterStatus.value;
   const dropped = agents?.agents.reduce((sum, agent) => sum + agent.dropped, 0) ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;

@@ -4,13 +4,13 @@ import { activityOf, labelOf, PRIORITIES, priorityClass } from "../../api/alerts
 import { query, revision } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
-import type { Agents, Artifacts, QueueRow, Queue as QueueType } from "../../api/types";
+import type { Agents, QueueRow, Queue as QueueType } from "../../api/types";
 import { openDialog, type Subject, setStatus, useFindingKeys } from "../../components/finding-actions";
 import { Loaded, Message } from "../../components/states";
 import { age, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
 import { href, link, navigate, param } from "../../url";
-import { isRemarkable } from "../incident/artifacts";
+import { isRemarkable, useArtifacts } from "../incident/artifacts";
 import { REFRESH_MS } from "./index";
 
 const SECTIONS = [
@@ -21,6 +21,9 @@ const SECTIONS = [
 
 /** Each row that says what is new searches the whole history. */
 const WITH_ARTIFACTS_MAX = 3;
+
+/** Rows that fill a screen. They are drawn before the others, and before those searches begin. */
+const FIRST_ROWS = 20;
 
 export interface Line {
   /** Changes when the row moves to another section. */
@@ -69,15 +72,17 @@ export function Queue() {
     showAll(Date.now());
   };
   useKeys({ ".": showHeld });
-  const [incidents = 0, findings = 0] = [queue.value?.incidents.total, queue.value?.findings.total];
-  const inProgress = queue.value?.acknowledged.total ?? 0;
+  const [incidents = 0, findings = 0] = [queue.value?.incidents.items, queue.value?.findings.items];
+  const rows = queue.value ? queue.value.incidents.total + queue.value.findings.total : 0;
+  const inProgress = queue.value?.acknowledged.items ?? 0;
   useEffect(() => {
-    document.title = `${incidents + findings ? `(${incidents + findings}) ` : ""}Overview - Tiercel`;
-  }, [incidents + findings]);
+    document.title = `${rows ? `(${rows}) ` : ""}Overview - Tiercel`;
+  }, [rows]);
   return (
     <section ref={section}>
       <div class="page-head">
         <h1>{queue.value ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}` : "Queue"}</h1>
+        {rows < incidents + findings && <span class="quiet">in {plural(rows, "row")}</span>}
         {inProgress > 0 && (
           <button
             type="button"
@@ -144,6 +149,8 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
       ?.focus();
   useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
   useFindingKeys(current ? subjectOf(current) : null);
+  const [isDrawn, setDrawn] = useState(false);
+  useEffect(() => setDrawn(true), []);
   return (
     <table class="queue" aria-label="Queue">
       <colgroup>
@@ -154,7 +161,7 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
         <col class="state" />
       </colgroup>
       {SECTIONS.map(([section, heading]) => {
-        const own = lines.filter((line) => line.section === section);
+        const own = lines.filter((line, index) => line.section === section && (isDrawn || index < FIRST_ROWS));
         const more = queue[section].total - queue[section].rows.length;
         return (
           <tbody key={section} class={section}>
@@ -166,7 +173,13 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
               </tr>
             )}
             {own.map((line) => (
-              <Row key={line.key} line={line} index={lines.indexOf(line)} onFocus={() => select(line.key)} />
+              <Row
+                key={line.key}
+                line={line}
+                index={lines.indexOf(line)}
+                isDrawn={isDrawn}
+                onFocus={() => select(line.key)}
+              />
             ))}
             {more > 0 && (
               <tr class="heading">
@@ -182,12 +195,22 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   );
 }
 
-function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: number; onFocus: () => void }) {
+interface RowProps {
+  line: Line;
+  index: number;
+  isDrawn: boolean;
+  onFocus: () => void;
+}
+
+function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
   const [{ id = "", name = "", findings = [] } = {}] = row.items;
   const isIncident = row.kind === "incident";
   const priority = priorityClass(row.priority);
   const activity = visible(activityOf(row.latest));
   const page = pageOf(row, id);
+  const undelivered = row.undelivered.length > 0 && `not delivered: ${row.undelivered.join(", ")}`;
+  const status = isGone ? "decided" : undelivered || visible(row.owner ?? "open");
+  const statusClass = undelivered ? "bad" : "quiet";
   return (
     <tr
       class={isGone ? `${priority} gone` : priority}
@@ -205,8 +228,8 @@ function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: num
             {visible(isIncident ? name : (row.rules[0] ?? ""))}
           </a>
           {isIncident && row.total > 1 && <span class="quiet">and {row.total - 1} more</span>}
-          {row.owner && <span class="good only-narrow">{visible(row.owner)}</span>}
-          {isIncident && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
+          {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
+          {isIncident && isDrawn && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
           {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
           {row.latest && (
             <span class="mono quiet" title={activity}>
@@ -226,13 +249,7 @@ function Row({ line: { row, isGone }, index, onFocus }: { line: Line; index: num
         {age(row.last_seen)}
       </td>
       <td class="state only-wide">
-        <span class={row.undelivered.length > 0 ? "bad" : "quiet"}>
-          {isGone
-            ? "decided"
-            : row.undelivered.length > 0
-              ? `not delivered: ${row.undelivered.join(", ")}`
-              : visible(row.owner ?? "open")}
-        </span>
+        <span class={statusClass}>{status}</span>
         {may("acknowledge") && !isGone && <Buttons row={row} />}
       </td>
     </tr>
@@ -258,11 +275,13 @@ function Buttons({ row }: { row: QueueRow }) {
 function Items({ row }: { row: QueueRow }) {
   const places = new Set(row.items.map(({ name }) => name)).size;
   const times = places < row.total ? `${plural(row.total, "time")} ` : "";
+  // A row can have hundreds.
+  const [isOpen, setOpen] = useState(false);
   return (
-    <details>
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>{`${times}in ${plural(places, "place")}, first ${age(row.first_seen)} ago`}</summary>
       <ul>
-        {row.items.map(({ id, name, last_seen }) => (
+        {(isOpen ? row.items : []).map(({ id, name, last_seen }) => (
           <li key={id}>
             <a href={href(pageOf(row, id))}>{visible(name)}</a> <span class="dim">{age(last_seen)}</span>
           </li>
@@ -274,10 +293,7 @@ function Items({ row }: { row: QueueRow }) {
 }
 
 function NewPrograms({ id, findings }: { id: string; findings: number }) {
-  const data = useData<Artifacts>(`/v1/incidents/${id}/artifacts`);
-  useEffect(() => {
-    if (data.value) data.reload();
-  }, [findings]);
+  const data = useArtifacts(id, findings);
   const found = data.value?.artifacts.filter((it) => it.kind === "program" && isRemarkable(it)) ?? [];
   return found.length > 0 ? (
     <span class="warn">new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}</span>
