@@ -240,7 +240,14 @@ impl State {
         record: Option<&Membership>,
         window_end: UnixMillis,
     ) -> Option<Arc<Grouping>> {
-        group.clone().or_else(|| self.spreads.group(receiver, alert, self.now, window_end)).or_else(|| {
+        let (findings, has_incidents) = (&self.tracked_findings, self.format() >= INCIDENTS_FORMAT);
+        // An attack that has returned waits only behind a message that is still open.
+        let is_over = |first| {
+            has_incidents
+                && findings.get(first).is_some_and(|it| it.decision.is_some())
+                && findings.get(alert.fingerprint).is_some_and(|it| it.is_resolved_as_attack())
+        };
+        group.clone().or_else(|| self.spreads.group(receiver, alert, self.now, window_end, is_over)).or_else(|| {
             let replies = self.reply_group(receiver, alert, record)?;
             // A rollout with several findings must not begin a thread on the next host either.
             self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);

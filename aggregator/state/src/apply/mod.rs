@@ -52,7 +52,7 @@ use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters,
-    Decision, Effect, Exception, FindingStatus, Incident, IncidentFinding, Item, LinkKey, Note, Origin, Policy, Reply,
+    Effect, Exception, FindingStatus, Incident, IncidentFinding, Item, LinkKey, Note, Origin, Policy, Reply,
     Revocations, RuleSets, Silence, SilenceState, StoredAlert, TrackedFinding, UnixMillis, User, View,
 };
 
@@ -285,10 +285,7 @@ impl State {
     pub fn status_of_incident(&self, findings: &[IncidentFinding], now: UnixMillis) -> FindingStatus {
         let tracked = || findings.iter().filter_map(|it| Some((it, self.tracked_findings.get(it.fingerprint)?)));
         let decided_at = tracked().filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since())).max();
-        let is_attack = |finding: &TrackedFinding| {
-            matches!(finding.decision, Some(Decision::Resolved(_))) && finding.expectation().is_none()
-        };
-        let was_attack = tracked().any(|(_, finding)| is_attack(finding));
+        let was_attack = tracked().any(|(_, finding)| finding.is_resolved_as_attack());
         let statuses = tracked().filter_map(|(it, finding)| {
             let is_new = decided_at.is_some_and(|at| at < if was_attack { finding.last_at } else { it.first_at });
             self.status_of(finding, now).or(is_new.then_some(FindingStatus::Open))

@@ -88,6 +88,17 @@ impl State {
         }
     }
 
+    /// Closes the messages that have waited for these resolved findings without containing them.
+    pub(super) fn close_threads(&mut self, fingerprints: &[u128], effects: &mut Vec<Effect>) {
+        for (root, receiver) in self.threads_of_incidents_with(fingerprints) {
+            if self.last_message(root, &receiver).is_some_and(|message| !message.is_closed)
+                && matches!(self.message_decision(root, &receiver), Some(Decision::Resolved(_)))
+            {
+                self.update_message(root, receiver, effects);
+            }
+        }
+    }
+
     /// Sends the number of alerts of a finding that has repeated since its last notification.
     pub(super) fn alerts_counted(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
         self.update_messages(fingerprint, |message| !message.reference.is_empty(), effects);
@@ -209,12 +220,21 @@ impl State {
         event_of(self.decision(fingerprint))
     }
 
-    /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none.
+    /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none: a message
+    /// that began with one is resolved with its incident. A message is not resolved while a finding waits for the next reply.
     fn message_decision(&self, fingerprint: u128, receiver: &str) -> Option<&Decision> {
         let needs_decision =
             |reply: &u128| self.tracked_findings.get(*reply).is_some_and(|it| it.priority <= Priority::Warning);
-        let findings = self.replies_to(fingerprint, receiver).filter(needs_decision).chain([fingerprint]);
-        self.decision(self.progress_of(findings).1?)
+        let Some(own) = self.decision(fingerprint) else {
+            return if needs_decision(&fingerprint) {
+                None
+            } else {
+                self.resolution_of_incident(fingerprint, receiver)
+            };
+        };
+        let waiting = self.waiting_replies_to(fingerprint, receiver).filter(|_| matches!(own, Decision::Resolved(_)));
+        let replies = self.replies_to(fingerprint, receiver).chain(waiting);
+        self.decision(self.progress_of(replies.filter(needs_decision).chain([fingerprint])).1?)
     }
 
     pub(super) fn decision(&self, fingerprint: u128) -> Option<&Decision> {

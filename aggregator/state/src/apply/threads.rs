@@ -2,7 +2,7 @@
 //!
 //! A thread begins with an ordinary message about one finding, its *root*. Further findings are collected in a group, whose
 //! notifications are replies. A reply wakes nobody, so a more severe finding begins another thread, and after an acknowledgement
-//! an equally severe one.
+//! an equally severe one or an attack that has returned.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::collections::expiring::Expiring;
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::routing::route::hash;
 use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
-use crate::{Content, Decision, Grouping, IncidentThread, State, StoredAlert};
+use crate::{Content, Decision, FindingStatus, Grouping, IncidentThread, State, StoredAlert};
 
 /// Delay of the first reply: most attacks are scripts that take a few seconds.
 const WAIT_MS: u64 = 30_000;
@@ -79,7 +79,8 @@ impl State {
             Some(Decision::Resolved(_)) => true,
             // A pager stays silent for what is acknowledged, and that may be noise which shares its host with an attack.
             Some(Decision::Acknowledged(_)) => {
-                alert.priority == latest.priority && self.decision(alert.fingerprint).is_none()
+                (alert.priority == latest.priority && self.decision(alert.fingerprint).is_none())
+                    || self.tracked_findings.get(alert.fingerprint).is_some_and(|it| it.is_resolved_as_attack())
             }
             None => false,
         };
@@ -173,6 +174,32 @@ impl State {
     /// Returns the findings in the replies to a message.
     pub fn replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
         self.thread(root, receiver).into_iter().flat_map(|thread| thread.replies.iter().copied())
+    }
+
+    /// Returns the findings in the next reply to a message.
+    pub(super) fn waiting_replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
+        let key = self.thread(root, receiver).map(|thread| group_key(thread.incident, receiver));
+        let key = key.filter(|key| self.threads.latest.get(*key, self.now).is_some_and(|it| it.root == root));
+        key.into_iter().flat_map(|key| self.groups.waiting(key))
+    }
+
+    /// Returns the last decision about the incident of a thread, if that has resolved it after the latest alert of the root.
+    pub(super) fn resolution_of_incident(&self, root: u128, receiver: &str) -> Option<&Decision> {
+        let record = self.incidents.get(self.thread(root, receiver)?.incident).filter(|it| it.is_incident())?;
+        let last = record.findings.iter().filter_map(|it| self.decision(it.fingerprint)).max_by_key(|it| it.since())?;
+        let is_resolved = self.status_of_incident(&record.findings, self.now) == FindingStatus::Resolved;
+        (is_resolved && self.tracked_findings.get(root)?.last_at <= last.since()).then_some(last)
+    }
+
+    /// Returns root and receiver of the threads of all incidents that may have one of the findings.
+    pub(super) fn threads_of_incidents_with(&self, fingerprints: &[u128]) -> Vec<(u128, Text)> {
+        let fingerprints = BTreeSet::from_iter(fingerprints);
+        let threads = self.threads.by_root.iter().filter(|(_, _, thread)| {
+            self.incidents.get(thread.incident).is_some_and(|record| {
+                record.has_more_findings || record.findings.iter().any(|it| fingerprints.contains(&it.fingerprint))
+            })
+        });
+        threads.map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
     }
 
     /// Returns root and receiver of the threads with a reply about the finding.

@@ -138,6 +138,7 @@ impl State {
         }
         if matches!(status, NewStatus::Resolved { .. }) {
             self.cancel_replies(fingerprints);
+            self.close_threads(fingerprints, effects);
         }
         let (action, note) = match status {
             NewStatus::Open => ("reopen findings", String::new()),

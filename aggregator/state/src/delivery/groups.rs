@@ -245,6 +245,11 @@ impl Groups {
         changed.next().map(|(_, group)| group.due)
     }
 
+    /// The findings in the next notification of a group.
+    pub(crate) fn waiting(&self, key: u128) -> impl Iterator<Item = u128> {
+        self.by_key.get(&key).into_iter().flat_map(|group| &group.gathered).flat_map(GroupContent::fingerprints)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Group> {
         self.by_key.values()
     }

@@ -46,17 +46,19 @@ impl Spreads {
     }
 
     /// Returns the group of the alert if the receiver was notified about the same on another resource, with at least the
-    /// same priority. The time until the next immediate notification restarts.
+    /// same priority. The time until the next immediate notification restarts. `is_over` gets the finding on the first resource,
+    /// and can end the spread.
     pub(crate) fn group(
         &mut self,
         receiver: &Text,
         alert: &StoredAlert,
         now: UnixMillis,
         ends_at: UnixMillis,
+        is_over: impl FnOnce(u128) -> bool,
     ) -> Option<Arc<Grouping>> {
         let key = group_key(receiver, alert);
         let spread = *self.by_group.get(key, now)?;
-        if spread.first == alert.fingerprint || alert.priority < spread.priority {
+        if spread.first == alert.fingerprint || alert.priority < spread.priority || is_over(spread.first) {
             return None;
         }
         self.by_group.insert(key, ends_at, spread, SPREADS_MAX);

@@ -42,8 +42,11 @@ fn check(script: &str, expected: Expect) {
             |state: &State| state.notifications().find(|it| it.state == NotificationState::Pending).map(|it| it.id);
         while let Some(id) = next(&state).filter(|_| !line.ends_with('!')) {
             state.apply(command(at, "claim", &[&id.to_string()]));
-            writeln!(output, "{} {}", words[0], describe(&state.notification(id).unwrap().unwrap())).unwrap();
-            state.apply(command(at, "sent", &[&format!("{id}/1"), &format!("m{id}")]));
+            let notification = state.notification(id).unwrap().unwrap();
+            writeln!(output, "{} {}", words[0], describe(&notification)).unwrap();
+            // An updated message keeps its reference.
+            let reference = notification.reference.unwrap_or_else(|| format!("m{id}").into());
+            state.apply(command(at, "sent", &[&format!("{id}/1"), &reference]));
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
     }
@@ -172,8 +175,78 @@ fn resolved_findings_leave_a_waiting_reply() {
         expect![[r#"
             0s pager: message: a on web-1
             0s pager: message: d on web-1
+            10s pager: update Open: d on web-1
             10s pager: update Resolved: d on web-1
             30s pager: reply to a (m1): c on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn message_stays_open_while_a_finding_waits_for_its_reply() {
+    check(
+        "0s direct s/a@pager s/b@pager
+        10s resolve a true_positive
+        20s direct s/c@pager
+        30s tick
+        40s resolve b true_positive",
+        expect![[r#"
+            0s pager: message: a on web-1
+            10s pager: update Open: a on web-1
+            20s pager: message: c on web-1
+            30s pager: reply to c (m3): b on web-1
+            40s pager: update Open: c on web-1
+            40s pager: update Resolved: a on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn message_about_a_notice_is_resolved_with_its_incident() {
+    check(
+        "0s direct s/n_@pager s/a@pager s/b^@none
+        10s resolve a true_positive
+        20s resolve b true_positive
+        20s incidents",
+        expect![[r#"
+            0s pager: message: n_ on web-1
+            0s pager: message: a on web-1
+            10s pager: update Resolved: a on web-1
+            20s pager: update Resolved: n_ on web-1
+            20s incident s: resolved, 3 findings, 3 alerts
+        "#]],
+    );
+}
+
+#[test]
+fn attack_that_returns_on_several_hosts_is_sent_at_once_for_the_first() {
+    check(
+        "0s direct s/a+h1@pager t/a+h2@pager
+        30s tick
+        35s resolve a+h1 true_positive
+        35s resolve a+h2 true_positive
+        40s direct t/a+h2@pager s/a+h1@pager",
+        expect![[r#"
+            0s pager: message: a+h1 on h1
+            30s pager: message: a+h2 on h2
+            35s pager: update Resolved: a+h1 on h1
+            35s pager: update Resolved: a+h2 on h2
+            40s pager: message: a+h2 on h2
+        "#]],
+    );
+}
+
+#[test]
+fn attack_that_returns_is_no_reply_to_an_acknowledged_message() {
+    check(
+        "0s direct s/a^@pager s/b@pager
+        1s resolve b true_positive
+        2s acknowledge a 600
+        3s direct s/b@pager",
+        expect![[r#"
+            0s pager: message: a^ on web-1
+            2s pager: update Acknowledged: a^ on web-1
+            3s pager: message: b on web-1
         "#]],
     );
 }
@@ -204,7 +277,7 @@ fn acknowledged_attack_that_reaches_another_host_is_a_reply() {
         expect![[r#"
             0s pager: message: a on web-1
             1s pager: update Acknowledged: a on web-1
-            32s pager: reply to a (m2): a+=web-2 on web-2
+            32s pager: reply to a (m1): a+=web-2 on web-2
             32s pager: update Acknowledged: a on web-1
         "#]],
     );

@@ -296,6 +296,10 @@ impl TrackedFinding {
         Some(resolution).filter(|it| it.classification != Classification::TruePositive)
     }
 
+    pub fn is_resolved_as_attack(&self) -> bool {
+        matches!(&self.decision, Some(Decision::Resolved(it)) if it.classification == Classification::TruePositive)
+    }
+
     /// Returns the status; `is_active` says whether a silence is active. Findings with a low priority have none until a
     /// person decides.
     pub(crate) fn status(&self, is_active: impl Fn(Uuid) -> bool) -> Option<FindingStatus> {
