@@ -1,6 +1,6 @@
 //! Counts alerts over time and by value.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
@@ -234,11 +234,13 @@ fn count(
     counts
 }
 
-/// Returns a value as text, or the items of a list.
+/// Returns a value as text, or the different items of a list: an alert counts once for each.
 pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
     match value {
         None => Vec::new(),
-        Some(Value::List(items)) => items.iter().map(|item| item.to_field_value().to_string()).collect(),
+        Some(Value::List(items)) => {
+            Vec::from_iter(BTreeSet::from_iter(items.iter().map(|item| item.to_field_value().to_string())))
+        }
         Some(Value::Unsigned(number)) if field == "priority" => {
             vec![priority_name(u8::try_from(*number).unwrap_or(u8::MAX))]
         }

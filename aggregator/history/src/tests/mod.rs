@@ -465,8 +465,7 @@ fn cached_alert_obeys_filter_and_retention() {
     let alert = get(&store, alert_id(3, 0)).unwrap();
     assert_eq!(crate::lock(&store.cache).get([alert.cursor.key()].into_iter()), Some(vec![alert.clone()]));
     assert_eq!(store.find(&[alert.alert_id], &search("hostname = other").filter).unwrap(), []);
-    let retention = store.segments.retention;
-    trim(&mut store, retention, 1 << 42);
+    trim(&mut store, Retention { age_max: Duration::from_millis(3), bytes_max: u64::MAX }, 10);
     assert_eq!((get(&store, alert.alert_id), store.alerts_at(&[alert.cursor]).unwrap()), (None, Vec::new()));
 }
 

@@ -253,7 +253,8 @@ fn html_contains_the_message() {
         let message = crate::message::Message::new(notification, LINK);
         let html = notifier.templates.html.render(&message).unwrap();
         assert!(html.contains(&message.title) && html.contains(message.color) && html.contains(">Open</a>"), "{html}");
-        assert!(html.contains("</code>") && !html.contains('`'), "{html}");
+        let backticks = serde_json::json!(message)["summary"].to_string().matches('`').count();
+        assert_eq!((html.matches("</code>").count(), html.contains('`')), (backticks / 2, false), "{html}");
         if let Some(folder) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
             fs::write(Path::new(&folder).join(format!("{number}.html")), html).unwrap();
         }
