@@ -33,7 +33,38 @@ fn seeds() -> std::ops::Range<u64> {
 
 impl Day {
     fn new(seed: u64, count: usize) -> Self {
-        let (server, alerts) = (TestServer::open(0, None), generate(seed, count, NOW.0));
+        Self::of(seed, generate(seed, count, NOW.0))
+    }
+
+    /// Alerts of Falco about a shell in an image, each with rule, priority, host, command and file.
+    fn with(alerts: &[[&str; 5]]) -> Self {
+        let alerts = alerts.iter().map(|[rule, priority, host, command, file]| {
+            let fields = json!({
+                "proc.exepath": "/bin/sh", "container.image.repository": "nginx", "proc.cmdline": command, "fd.name": file,
+            });
+            let alert = json!({
+                "rule": rule, "priority": priority, "hostname": host, "source": "syscall", "output": rule,
+                "time": rfc3339(UnixMillis(NOW.0 - 1_000)), "output_fields": fields,
+            });
+            DayAlert { alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(), is_from_falco: true, attack: None }
+        });
+        Self::of(0, alerts.collect())
+    }
+
+    async fn fingerprints(&self, condition: &str) -> Vec<Value> {
+        self.list(&[("condition", condition)]).await.iter().map(|it| it["fingerprint"].clone()).collect()
+    }
+
+    /// Returns why there can be no exception for the alerts that match.
+    async fn rejection(&self, condition: &str) -> Value {
+        let request = json!({"fingerprints": self.fingerprints(condition).await});
+        let (status, preview) = self.post("/exceptions/preview", request).await;
+        assert_eq!(status, StatusCode::OK, "{preview}");
+        preview["rejection"].clone()
+    }
+
+    fn of(seed: u64, alerts: Vec<DayAlert>) -> Self {
+        let server = TestServer::open(0, None);
         let config = SharedConfig::from(Route { incidents: true, ..Route::root("pager".into(), Vec::new()) });
         let mut state = server.cluster.state.lock().unwrap();
         state.apply(Command::InitCluster {
@@ -253,7 +284,7 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
     let mut listed = BTreeMap::new();
     alerts.iter().for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
     assert_eq!(shown, listed, "{context}");
-    let fields = ["rule", "tactic", "priority", "proc.name"].map(|field| ("field", field));
+    let fields = ["rule", "tactic", "priority", "proc.name", "proc.aname"].map(|field| ("field", field));
     for facet in items(&day.get("/facets", &[search, &fields, &[("top", "1")]].concat()).await["facets"]) {
         for value in items(&facet["values"]) {
             let term = format!("{} = {}", text(&facet["field"]), value["value"]);
@@ -385,6 +416,37 @@ async fn no_proposed_exception_matches_an_attack() {
                 .find(|it| *it.rule == *text(&exception["rule"]) && condition.holds(it));
             assert_eq!(hidden, None, "seed {seed}: {exception}");
         }
+    }
+}
+
+#[actix_web::test]
+async fn image_or_top_directory_is_too_wide_for_an_exception() {
+    let day = Day::with(&[
+        ["shell", "Warning", "a", "sh -c kill -0 12", ""],
+        ["shell", "Warning", "a", "sh -c kill -0 977", ""],
+        ["etc", "Warning", "a", "sh hosts", "/etc/hosts"],
+        ["etc", "Warning", "a", "sh motd", "/etc/motd"],
+        ["log", "Warning", "a", "sh 1", "/var/log/app/1"],
+        ["log", "Warning", "a", "sh 2", "/var/log/app/2"],
+    ]);
+    for wide in ["rule = shell", "rule = etc"] {
+        assert!(text(&day.rejection(wide).await).contains("that all alerts have in common"), "{wide}");
+    }
+    assert_eq!(day.rejection("rule = log").await, Value::Null);
+}
+
+#[actix_web::test]
+async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
+    let day = Day::with(&[
+        ["id", "Notice", "a", "sh -c id", ""],
+        ["id", "Notice", "b", "sh -c id", ""],
+        ["miner", "Critical", "b", "sh x", ""],
+    ]);
+    let miner = day.fingerprints("rule = miner").await;
+    for (classification, is_rejected) in [("true_positive", true), ("benign", false)] {
+        let resolve = json!({"fingerprints": miner, "status": "resolved", "classification": classification});
+        assert_eq!(day.post("/findings/status", resolve).await.0, StatusCode::OK);
+        assert_eq!(day.rejection("hostname = a").await.is_string(), is_rejected, "{classification}");
     }
 }
 

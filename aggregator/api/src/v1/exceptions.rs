@@ -24,8 +24,8 @@ use crate::{Api, ApiError};
 /// Who acts. An exception needs one of them, because a process chooses its name, and an attacker has parents and users too.
 const SUBJECTS: [&str; 2] = ["proc.exepath", "ka.user.name"];
 
-/// What it does, or in which image. An exception needs one of them too: with only a user, it could permit any shell.
-const OBJECTS: [&str; 10] = [
+/// What it does. An exception needs one of them too: with only a user or an image, it could permit any shell.
+const OBJECTS: [&str; 9] = [
     "fd.name",
     "fs.path.written",
     "fs.path.removed",
@@ -35,11 +35,11 @@ const OBJECTS: [&str; 10] = [
     "ka.target.namespace",
     "ka.target.name",
     "ka.target.pod.name",
-    "container.image.repository",
 ];
 
 /// What else an exception tests.
-const CIRCUMSTANCES: [&str; 5] = ["ka.verb", "k8s.ns.name", "proc.pname", "user.name", "user.loginname"];
+const CIRCUMSTANCES: [&str; 6] =
+    ["container.image.repository", "ka.verb", "k8s.ns.name", "proc.pname", "user.name", "user.loginname"];
 
 /// Only alerts of correlations have it.
 const STEPS: &str = "correlation.steps";
@@ -219,10 +219,12 @@ fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
 /// Searches the history for what the exception would remove. The `own` findings may still be open.
 async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
-    let has_one_of = |names: &[&str]| exception.fields.iter().any(|field| names.contains(&&*field.name));
+    // All of /etc/ or /tmp/ is no object.
+    let is_narrow = |field: &&ExceptionField| &*field.operator != "startswith" || field.value.matches('/').count() > 2;
+    let has_one_of = |names: &[&str]| exception.fields.iter().filter(is_narrow).any(|it| names.contains(&&*it.name));
     if !has_one_of(&SUBJECTS) || !has_one_of(&OBJECTS) {
         let rejection = "an exception needs the path of the executable (`proc.exepath` in the output of the rule) or the \
-                         Kubernetes user, and a file, an address, a command or an image that all alerts have in common";
+                         Kubernetes user, and a file, an address or a command that all alerts have in common";
         return Ok(rest::ExceptionPreview {
             rule,
             rejection: Some(rejection.to_owned()),
@@ -234,9 +236,12 @@ async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::Ex
         search::run(api, query_of(&condition)?, move |it, query| it.findings(query, now)).await?;
     let mut suspected = HashSet::new();
     api.view.read(&mut |state| {
-        let waiting =
-            state.incidents().filter(|it| state.status_of_incident(&it.findings, now) <= FindingStatus::Acknowledged);
-        suspected.extend(waiting.flat_map(|it| &it.findings).map(|it| it.fingerprint));
+        let is_attack = |fingerprint| state.tracked_finding(fingerprint).is_some_and(|it| it.is_resolved_as_attack());
+        let incidents = state.incidents().filter(|it| {
+            state.status_of_incident(&it.findings, now) <= FindingStatus::Acknowledged
+                || it.findings.iter().any(|it| is_attack(it.fingerprint))
+        });
+        suspected.extend(incidents.flat_map(|it| &it.findings).map(|it| it.fingerprint));
     });
     let is_conflict = |(fingerprint, finding, status): &Entry| {
         let is_assumed = own.contains(fingerprint) && *status != Some(FindingStatus::Resolved);
