@@ -74,6 +74,11 @@ export function dayClock(time: string | number): string {
   return `${date} ${clock(time)}`;
 }
 
+/** The time, with its date unless that is the one of `known`. */
+export function clockAfter(known: string, time: string): string {
+  return day(time) === day(known) ? clock(time) : dayClock(time);
+}
+
 /** Time of a change: `02:14` today, `Mon 14:02` in the last days, `22 Dec 14:02` before. */
 export function moment(time: string, now = Date.now()): string {
   if (day(time) === day(now)) return hourMinute(time);

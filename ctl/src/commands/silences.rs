@@ -155,7 +155,8 @@ fn table(silences: &[Silence]) -> Table {
         let alerts = it.alerts.to_string();
         let matchers = matchers.join(", ");
         let recurs = it.recurrence.as_ref().map(|it| format!(" ({} every {})", it.duration, it.every));
-        let state = format!("{}{}", it.status.state, recurs.unwrap_or_default());
+        let start = (it.status.state == "pending" || recurs.is_some()).then(|| format!(", start {}", it.starts_at));
+        let state = format!("{}{}{}", it.status.state, start.unwrap_or_default(), recurs.unwrap_or_default());
         table.row(&[&it.id, &state, &it.ends_at, &alerts, &it.created_by, &matchers, &it.comment]);
     }
     table

@@ -238,6 +238,8 @@ pub struct QueueItem {
     pub name: String,
     /// Its findings that are not resolved.
     pub findings: Vec<IncidentFinding>,
+    /// Whether it is an incident with further findings, which only a decision about the incident reaches.
+    pub has_more_findings: bool,
     /// When the cluster accepted the latest alert.
     pub last_seen: String,
 }

@@ -156,6 +156,7 @@ fn describe(
             id: item.incident.map_or(alert_id, |it| it.id).to_string(),
             name: item.incident.map_or(&finding.resource, |it| &it.name).to_string(),
             findings: unresolved.map(describe_finding).collect(),
+            has_more_findings: item.incident.is_some_and(|it| it.has_more_findings),
             last_seen: rfc3339(item.last_at),
         }
     };

@@ -8,6 +8,11 @@ export function field(alert: Alert | null | undefined, name: string): string {
   return value === null || value === undefined ? "" : String(value);
 }
 
+/** The first of these fields that has a value. Falco writes `<NA>` for none. */
+export function knownField(alert: Alert | null | undefined, ...names: string[]): string {
+  return names.map((name) => field(alert, name)).find((value) => value && value !== "<NA>") ?? "";
+}
+
 /** The field in which a correlation lists its steps, each as a time and a description of the event. */
 export const STEPS = "correlation.steps";
 
@@ -36,7 +41,7 @@ function workloadOf(pod: string): string {
 export function activityOf(alert: Alert | null | undefined): string {
   if (!alert) return "";
   const command = field(alert, "proc.cmdline") || field(alert, "proc.name");
-  const file = field(alert, "fd.name") || field(alert, "fs.path.name");
+  const file = knownField(alert, "fs.path.written", "fs.path.removed", "fd.name", "fs.path.name", "fd.sip");
   if (!command && !file) {
     const [, text = ""] = alert.output.split(`${alert.rule} | `);
     return (text || alert.output).slice(0, 200);

@@ -92,7 +92,7 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
           <a href={href(findingUrl(fingerprint))} target="_blank" rel="noreferrer">
             {visible(resource)}
           </a>
-          : {classification ? "resolved as attack" : (status ?? "part of an open incident")}
+          : {classification ? "resolved as attack" : (status ?? "part of an open incident or an attack")}
         </p>
       ))}
     </>

@@ -18,6 +18,8 @@ export interface Subject {
   findings: { fingerprint: string; rule: string }[];
   /** ID of the incident that gets notes. */
   incident?: string;
+  /** IDs of incidents with more findings than are listed. */
+  largeIncidents?: string[];
   /** From which a silence is derived. */
   latest?: Alert | null;
 }
@@ -34,9 +36,16 @@ const CHANGED_MAX = 1_000;
 const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(null);
 let isSending = false;
 
-export async function setStatus({ findings }: Subject, status: string, more: Record<string, string> = {}) {
+export async function setStatus(
+  { findings, largeIncidents = [] }: Subject,
+  status: string,
+  more: Record<string, string> = {},
+) {
   const all = [...new Set(findings.map(({ fingerprint }) => fingerprint))];
   const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
+  for (const id of largeIncidents) {
+    if (!(await change(what, "POST", `/v1/incidents/${id}/status`, { status, ...more }))) return false;
+  }
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
     // An acknowledgement lasts as long as the finding.
     const body = { fingerprints: all.slice(start, start + CHANGED_MAX), status, idle_timeout: "30days", ...more };

@@ -69,7 +69,7 @@ function Steps({ history, alert, finding }: { history: AlertNotifications; alert
           </li>
         ))}
       {history.notifications.map((notification) => (
-        <Delivery key={notification.id} notification={notification} />
+        <Delivery key={notification.id} notification={notification} alert={alert} />
       ))}
       {duplicates > 0 && (
         <li class="quiet">
@@ -99,10 +99,10 @@ function Decision({ step }: { step: Step }) {
   return <span>{step.id ? <a href={href(`/alerts/${step.id}`)}>{verb}</a> : verb}</span>;
 }
 
-function Delivery({ notification }: { notification: AlertNotification }) {
-  const { receiver, about, state, attempts, created_at } = notification;
+function Delivery({ notification, alert }: { notification: AlertNotification; alert: Alert }) {
+  const { receiver, about, state, attempts } = notification;
   const last = attempts.at(-1);
-  const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(created_at) : null;
+  const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(alert.received_at) : null;
   return (
     <li>
       <i class={state === "delivered" ? "" : "off"}>{state === "delivered" ? "✓" : state === "failed" ? "✕" : "…"}</i>

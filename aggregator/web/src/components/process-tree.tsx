@@ -63,7 +63,7 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
             </li>
           );
         }
-        const isOtherUser = process.user !== user;
+        const isOtherUser = process.user !== user || process.user !== tree.processes[process.parent ?? -1]?.user;
         user = process.user;
         return (
           <li key={index} class={index === marked ? "alerted" : ""}>

@@ -11,6 +11,7 @@ import {
   openPage,
   PHONE,
   problems,
+  sendAlerts,
   takePicture,
   tiercelctl,
   violations,
@@ -160,6 +161,24 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(ctl("rules", "exceptions")).toMatch(/- rule: "Unexpected outbound connection".*->203.0.113.20:8443/s);
   });
 
+  test("a decision in the queue reaches findings that a large incident does not list", async () => {
+    const names = [..."ghijklmno"].flatMap((first) => [..."pqrstuvwx"].map((second) => first + second));
+    const alert = { priority: "Warning", rule: "Many", hostname: "large", tags: [] };
+    await sendAlerts(
+      names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
+      0,
+    );
+    const stored = async () =>
+      (await (await page.request.get("/api/v1/facets?field=rule&condition=rule%3DMany")).json()).alerts;
+    await expect.poll(stored, { timeout: 20_000 }).toBe(81);
+    await page.goto("/?q=rule+%3D+Many");
+    await page.getByRole("row", { name: />64 findings/ }).focus();
+    await page.keyboard.press("r");
+    await page.getByLabel("As attack").check();
+    await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
+    await page.getByText("Nothing needs a decision").waitFor();
+  });
+
   test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
     await page.goto("/alerts?by=alert&q=198.51.100.7+curl");
     await page.getByText("Last 24 h").first().click();
@@ -212,7 +231,7 @@ test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { time
       times[key] = [...(times[key] ?? []), Number(await time.jsonValue())];
     }
   };
-  for (let row = 0; row < Number(process.env.ROUNDS ?? 40); row++) {
+  for (let row = 0; row < 40; row++) {
     await load("Overview", "from its URL", page.goto("/"));
     await load("Incident", "after a click", page.locator("tbody.incidents a.rule").nth(row).click());
     await load("Incident", "from its URL", page.goto(page.url()));

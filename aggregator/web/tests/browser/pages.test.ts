@@ -240,6 +240,8 @@ test("a silence starts in the future, recurs, and is edited", async () => {
   await page.getByLabel(/^Start/).fill(`${day}T02:00`);
   await page.getByLabel("Recurs").selectOption("1day");
   await page.getByRole("button", { name: "Create silence" }).click();
+  // The next silence would start now.
+  await expect.poll(() => page.getByLabel(/^Start/).inputValue(), { timeout: 20_000 }).toBe("");
   await page
     .getByRole("row", { name: /Nightly.*for 2h every day/ })
     .getByRole("button", { name: "Edit" })

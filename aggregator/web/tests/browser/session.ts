@@ -83,7 +83,7 @@ export interface SentAlert {
 }
 
 /** Sends alerts as Falco's http_output does. */
-export async function sendAlerts(alerts: SentAlert[]): Promise<void> {
+export async function sendAlerts(alerts: SentAlert[], position = 1): Promise<void> {
   const documents = alerts.map(({ fields, ...alert }) => ({
     ...alert,
     output: `${alert.rule} | command=${fields["proc.cmdline"]}`,
@@ -91,7 +91,7 @@ export async function sendAlerts(alerts: SentAlert[]): Promise<void> {
     source: "syscall",
     time: new Date().toISOString(),
   }));
-  await post(member(1).httpInput, documents);
+  await post(member(position).httpInput, documents);
 }
 
 /** Sends an event to the agent as an API server of Kubernetes does. */

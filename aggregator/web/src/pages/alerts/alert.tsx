@@ -65,6 +65,8 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
             {clock(alert.time)}
           </time>
+          {Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000 &&
+            ` (received ${moment(alert.received_at)})`}
           {finding && finding.alerts > 1 && `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
         </p>
         <div class="buttons">

@@ -88,7 +88,7 @@ const FINDING_COLUMNS: Column<Row>[] = [
   rule,
   {
     title: "Resource",
-    width: 126,
+    width: 150,
     class: "quiet only-wide",
     cell: ({ finding }) => visible(finding?.resource ?? ""),
     text: ({ finding }) => visible(finding?.resource ?? ""),

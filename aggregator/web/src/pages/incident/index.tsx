@@ -8,7 +8,7 @@ import { FindingButtons, type Subject, useFindingKeys } from "../../components/f
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
 import { Loaded, Notice } from "../../components/states";
-import { clock, count, dayClock, plural, title, visible } from "../../format";
+import { clock, clockAfter, count, dayClock, plural, title, visible } from "../../format";
 import { alertsHref, href, navigate, path } from "../../url";
 import { Artifacts, useArtifacts } from "./artifacts";
 import "./incident.css";
@@ -88,9 +88,9 @@ function Report({ details, artifacts }: { details: IncidentDetails; artifacts: D
           </div>
         </div>
         <p class="story">
-          {dayClock(first)} to {clock(last)}. <b>{visible(origin)}</b>{" "}
+          {dayClock(first)} to {clockAfter(first, last)}. <b>{visible(origin)}</b>{" "}
           {notified.length > 0 ? (
-            `Notified: ${[...Map.groupBy(notified, ({ at }) => clock(at))].map(([at, all]) => `${visible(all.map((it) => it.receiver).join(", "))} at ${at}`).join("; ")}.`
+            `Notified: ${[...Map.groupBy(notified, ({ at }) => clockAfter(first, at))].map(([at, all]) => `${visible(all.map((it) => it.receiver).join(", "))} at ${at}`).join("; ")}.`
           ) : (
             <span class="warn">No notification was delivered.</span>
           )}
@@ -151,9 +151,9 @@ function Step({
   const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepeated));
   const tactics = alert.tags.filter((tag) => tag.startsWith("mitre_")).map((tag) => title(tag.slice("mitre_".length)));
   const about = [
-    alerts > 1 && `until ${clock(last_time)}`,
+    alerts > 1 && `until ${clockAfter(alert.time, last_time)}`,
     user,
-    incident.hostnames.length > 1 && alert.hostname,
+    incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
     tactics.join(", "),
     status !== incident.status && status !== "open" && status,
   ];

@@ -1,6 +1,6 @@
 /** What needs a decision, whatever its age: incidents, other findings, and what somebody is working on. */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { activityOf, labelOf, PRIORITIES, priorityClass } from "../../api/alerts";
+import { activityOf, knownField, labelOf, PRIORITIES, priorityClass } from "../../api/alerts";
 import { query, revision } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
@@ -131,8 +131,14 @@ function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subje
   const findings = [...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values()];
   const [{ id = "", name = "" } = {}] = items;
   const all = items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name;
-  if (kind === "incident") return { name: all, findings, incident: id };
-  return { name: rule, findings, latest };
+  // Those of one place have the same findings.
+  const large = new Map(items.filter((it) => it.has_more_findings).map((it) => [it.findings[0]?.fingerprint, it.id]));
+  if (kind === "incident") return { name: all, findings, incident: id, largeIncidents: [...large.values()] };
+  return {
+    name: `${rule} ${items.length > 1 ? `in ${plural(items.length, "place")}` : `on ${name}`}`,
+    findings,
+    latest,
+  };
 }
 
 const pageOf = (row: QueueRow, id: string) =>
@@ -203,10 +209,11 @@ interface RowProps {
 }
 
 function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
-  const [{ id = "", name = "", findings = [] } = {}] = row.items;
+  const [{ id = "", name = "", findings = [], has_more_findings = false } = {}] = row.items;
   const isIncident = row.kind === "incident";
   const priority = priorityClass(row.priority);
   const activity = visible(activityOf(row.latest));
+  const login = knownField(row.latest, "user.loginname");
   const page = pageOf(row, id);
   const undelivered = row.undelivered.length > 0 && `not delivered: ${row.undelivered.join(", ")}`;
   const status = isGone ? "decided" : undelivered || visible(row.owner ?? "open");
@@ -231,6 +238,7 @@ function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
           {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
           {isIncident && isDrawn && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
           {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
+          {!isIncident && login && <span class="quiet">login {visible(login)}</span>}
           {row.latest && (
             <span class="mono quiet" title={activity}>
               {activity}
@@ -242,10 +250,10 @@ function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
       </td>
       <td class="num quiet only-wide">
         {isIncident
-          ? `${plural(findings.length, "finding")}, ${plural(row.tactics.length, "tactic")}`
+          ? `${has_more_findings ? ">" : ""}${plural(findings.length, "finding")}, ${plural(row.tactics.length, "tactic")}`
           : plural(row.alerts, "alert")}
       </td>
-      <td class="num quiet" title={`Last alert: ${row.last_seen}`}>
+      <td class="num quiet" title={`Last alert received: ${row.last_seen}`}>
         {age(row.last_seen)}
       </td>
       <td class="state only-wide">

@@ -1,4 +1,5 @@
 /** When a silence starts and ends, and whether it recurs. */
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { fromInputTime, toInputTime, zoneName } from "../../format";
 import { param, setParams } from "../../url";
 
@@ -37,6 +38,32 @@ export function chosenTimes() {
   };
 }
 
+interface TimeInputProps {
+  /** `NaN` for none. */
+  time: number;
+  onChange: (time: number) => void;
+  required?: boolean;
+  min?: string;
+}
+
+/** Shows the time that will be submitted, but leaves one alone that is only partly typed. */
+function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
+  const input = useRef<HTMLInputElement>(null);
+  const text = time ? toInputTime(time) : "";
+  useLayoutEffect(() => {
+    if (input.current && input.current.value !== text) input.current.value = text;
+  }, [text]);
+  return (
+    <input
+      ref={input}
+      type="datetime-local"
+      max="9999-01-01T00:00"
+      {...limits}
+      onChange={(event) => onChange(fromInputTime(event.currentTarget.value))}
+    />
+  );
+}
+
 export function Duration() {
   const until = Date.parse(param("until"));
   const every = param("every");
@@ -49,13 +76,7 @@ export function Duration() {
       <div class="schedule">
         <label class="field">
           <span>Start ({zoneName()}; empty: now)</span>
-          <input
-            type="datetime-local"
-            max="9999-01-01T00:00"
-            key={`${zoneName()} ${param("id")}`}
-            defaultValue={param("start") && toInputTime(chosenStart())}
-            onChange={(event) => setStart(fromInputTime(event.currentTarget.value))}
-          />
+          <TimeInput time={Date.parse(param("start"))} onChange={setStart} />
         </label>
         <label class="field">
           <span>Recurs</span>
@@ -101,15 +122,7 @@ export function Duration() {
           <span>
             {every ? "Recurs until" : "End"} ({zoneName()})
           </span>
-          <input
-            type="datetime-local"
-            required
-            min={toInputTime(Date.now())}
-            max="9999-01-01T00:00"
-            key={`${zoneName()} ${param("id")}`}
-            defaultValue={toInputTime(Date.parse(chosenEnd()))}
-            onChange={(event) => setUntil(fromInputTime(event.currentTarget.value))}
-          />
+          <TimeInput time={Date.parse(chosenEnd())} onChange={setUntil} required min={toInputTime(Date.now())} />
         </label>
       )}
     </>

@@ -67,6 +67,8 @@ export function SilenceForm() {
       revision.value++;
     }
     setError("");
+    confirm(false);
+    setAdded("");
     navigate("/silences");
   };
   return (

@@ -4,7 +4,7 @@ import type { Preview as PreviewType } from "../../api/types";
 import { Loaded, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
 import { count, plural, visible } from "../../format";
-import { href, link } from "../../url";
+import { href, link, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
@@ -18,6 +18,7 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
           receivers,
           complete,
           histogram,
+          resources,
           top_resources,
           open_findings,
           top_findings,
@@ -26,7 +27,7 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
           <>
             <h3>
               Preview: matches {!complete && "at least "}
-              {plural(alerts, "alert")} in the last 24 h
+              {plural(alerts, "alert")} in the last 24 h{param("every") && ", at any time of the day"}
             </h3>
             <p class="quiet">
               {count(notified)} of them triggered a notification{notified > 0 && ` to ${list(receivers)}`}.
@@ -45,6 +46,7 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
                 </>
               ))}
             </dl>
+            {resources > SHOWN_MAX && <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>}
             {open_findings > 0 && (
               <Notice kind="critical">
                 <p>
