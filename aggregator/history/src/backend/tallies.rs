@@ -151,7 +151,10 @@ pub(super) fn occurrences(
         let mut named = Vec::new();
         for field in fields {
             let Column { values, numbers } = part.column(field);
-            let things = Vec::from_iter(values.iter().map(|value| thing(field, text(value))));
+            let things = Vec::from_iter(values.iter().map(|value| match value {
+                Some(Value::Text(text)) => thing(field, text),
+                other => thing(field, &texts(field, other).concat()),
+            }));
             if things.iter().any(Option::is_some) {
                 named.extend(rows.iter().filter_map(|row| Some((*row, things[numbers[*row as usize] as usize]?))));
             }
