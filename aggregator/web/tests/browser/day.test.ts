@@ -218,18 +218,35 @@ function measureParts(selectors: string[]) {
   }).observe(document, { childList: true, subtree: true });
 }
 
+/** Runs in the page. Repeats the requests that it has sent at its start, and returns the time until the last response. */
+async function repeatRequests(): Promise<number> {
+  // Overview asks for new programs only after it is drawn.
+  const isLater = (url: string) => location.pathname === "/" && url.endsWith("/artifacts");
+  const urls = performance.getEntriesByType("resource").map(({ name }) => name);
+  const start = performance.now();
+  await Promise.all(
+    urls.filter((url) => url.includes("/api/") && !isLater(url)).map(async (url) => (await fetch(url)).json()),
+  );
+  return performance.now() - start;
+}
+
 // A benchmark, which needs an optimized build: `make bench-web`.
 test.runIf(process.env.TIERCEL_BENCH)("pages load with a million alerts", { timeout: 900_000 }, async () => {
   await page.addInitScript(measureParts, Object.values(PARTS).flatMap(Object.values));
   const times: Record<string, number[]> = {};
+  const add = (key: string, time: number) => {
+    times[key] = [...(times[key] ?? []), time];
+  };
   const load = async (name: keyof typeof PARTS, how: string, navigation: Promise<unknown>) => {
     await navigation;
     await new Promise((resolve) => setTimeout(resolve, 700));
     for (const [part, selector] of Object.entries(PARTS[name])) {
       const time = await page.waitForFunction((it) => performance.getEntriesByName(it)[0]?.duration, selector);
-      const key = `${name} ${how}, ${part}`;
-      times[key] = [...(times[key] ?? []), Number(await time.jsonValue())];
+      add(`${name} ${how}, ${part}`, Number(await time.jsonValue()));
     }
+    if (how !== "from its URL") return;
+    await page.waitForLoadState("networkidle");
+    add(`${name}, only the requests`, await page.evaluate(repeatRequests));
   };
   for (let row = 0; row < 40; row++) {
     await load("Overview", "from its URL", page.goto("/"));
