@@ -119,7 +119,7 @@ fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
         .env("TIERCEL_PASSWORD", PASSWORD)
         .env("TIERCEL_PICTURES", Path::new(env!("CARGO_TARGET_TMPDIR")).join("web"))
         .env("TIERCELCTL", binary("tiercelctl").unwrap())
-        .env("TIERCEL_SERVER_CERT", client.ca.with_file_name("aggregator-aggregator-1.pem"))
+        .env("TIERCEL_SERVER_CERT", client.ca.with_file_name("aggregator-1.pem"))
         .env("TIERCEL_CA", client.ca)
         .env("TIERCEL_CERT", client.certificate)
         .env("TIERCEL_KEY", client.key)
