@@ -60,6 +60,8 @@ pub struct IncidentThread {
     pub record: Arc<Incident>,
     /// Fingerprint of the finding whose message began the thread.
     pub root: u128,
+    /// For a reply, priority and rule of that message, as long as its finding is tracked.
+    pub subject: Option<(Priority, Text)>,
     /// Whether the notification adds findings to that message.
     pub is_reply: bool,
 }

@@ -122,7 +122,7 @@ impl NotificationChecker {
         }
     }
 
-    /// Whether a notification names the subject of the last alert, a summary counts it, or a person silenced it before
+    /// Whether a notification names the subject of the last alert, a summary counts it, or a person silenced or resolved it before
     /// the notification was sent.
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else { return true };
@@ -137,6 +137,16 @@ impl NotificationChecker {
         is_named
             || counted.into_iter().any(is_counted)
             || self.silences_of(alert).any(|(_, silence)| now < silence.ends_at)
+            || self.is_resolved_for(receiver, subject, now)
+    }
+
+    /// People need not be told about an alert that one of them has resolved since. Programs must.
+    fn is_resolved_for(&self, receiver: &str, subject: &Subject, received_at: UnixMillis) -> bool {
+        receiver == WITH_INCIDENTS
+            && self.actions.values().any(|(at, action)| {
+                matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
+                    if *at >= received_at && **note == subject.to_string())
+            })
     }
 
     /// Compares the number of rate-limited alerts of each host with the rate-limit summaries.
@@ -147,7 +157,8 @@ impl NotificationChecker {
             // The outcome is also that of other receivers, while a thread may already have the finding.
             let mut arrivals =
                 self.arrivals.iter().filter(|((to, _), _)| **to == *receiver && receiver == WITH_INCIDENTS);
-            let is_in_thread = arrivals.any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority));
+            let is_in_thread = arrivals.any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority))
+                || self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
             *uncounted.entry(&record.alert.hostname).or_default() += i64::from(!is_silenced && !is_in_thread);
         }
         for ((to, _), (_, content)) in &self.arrivals {
@@ -206,7 +217,7 @@ impl Subject {
 }
 
 impl fmt::Display for Subject {
-    /// People write this into the notes of acknowledgements.
+    /// People write this into the notes of their decisions.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} on {}: {}", self.rule, self.resource, self.command)
     }

@@ -1,11 +1,13 @@
-//! Simulated people, who silence alerts and acknowledge findings that a receiver was notified about.
+//! Simulated people, who silence alerts and acknowledge or resolve findings that a receiver was notified about.
 
 use std::time::Instant;
 
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::matcher::Matcher;
-use tiercel_state::{Author, AuthorKind, Finding, Matchers, NewStatus, Silence, UnixMillis, UserAction};
+use tiercel_state::{
+    Author, AuthorKind, Classification, Finding, Matchers, NewStatus, Silence, UnixMillis, UserAction,
+};
 use uuid::Uuid;
 
 use super::agent::RULES;
@@ -27,6 +29,7 @@ pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instan
         let Some(leader) = lan.leader() else { continue };
         let action = match checker.findings().choose(&mut rand::rng()) {
             Some(finding) if rand::random() => acknowledge(finding),
+            Some(finding) if rand::random() => resolve(finding),
             Some(_) | None => silence(leader.cluster.read(|state| state.now()), RULES),
         };
         let author = Author::new(AuthorKind::Certificate, "alice");
@@ -52,6 +55,12 @@ pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
         alerts: 0,
         recurrence: None,
     })
+}
+
+fn resolve(finding: &Finding) -> UserAction {
+    let note = Subject::of(&finding.alert).to_string().into();
+    let status = NewStatus::Resolved { classification: Classification::TruePositive, note };
+    UserAction::SetStatus { fingerprints: vec![finding.fingerprint.0], status }
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {

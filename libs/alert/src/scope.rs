@@ -37,6 +37,18 @@ pub struct Scope {
     pub pod: Text,
 }
 
+impl Scope {
+    /// Returns the name of the scope of a pod.
+    pub fn of_pod(namespace: &str, pod: &str) -> String {
+        format!("{namespace}/{}", workload(pod))
+    }
+
+    /// Returns user and address if `name` is that of a login, such as `carol from 192.0.2.7`.
+    pub fn login(name: &str) -> Option<&str> {
+        name.split_once(", ")?.1.strip_prefix("login of ")
+    }
+}
+
 /// A set of tactics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tactics(u16);
@@ -75,7 +87,7 @@ impl Alert {
         };
         // Audit events do not name the owner of a pod, so it is guessed for both.
         if let Some((namespace, pod)) = if is_audit { self.target_pod() } else { self.pod() } {
-            let name = format!("{namespace}/{}", workload(pod));
+            let name = Scope::of_pod(namespace, pod);
             return scope("workload", &name, &name, pod);
         }
         if is_audit {

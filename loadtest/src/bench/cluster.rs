@@ -98,6 +98,7 @@ pub(super) fn measure(
         "dedup": { "window": "1h" },
         // Prevents alerts about agents that go offline.
         "agents": { "offline_after": "1h" },
+        "route": { "incidents": arguments.incidents },
     });
     let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;

@@ -29,6 +29,9 @@ pub struct BenchArguments {
     /// Run only this benchmark; can be repeated.
     #[arg(long = "only", value_enum)]
     pub only: Vec<Part>,
+    /// The receiver of the cluster gets one thread for each incident, like a chat or a pager.
+    #[arg(long)]
+    pub incidents: bool,
     /// Number of connected agents in the memory benchmark.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,

@@ -34,7 +34,7 @@ const ADVICE_CHARS_MAX: usize = 300;
 pub(crate) struct Message {
     /// One line: priority, rule, place and number of alerts.
     pub(crate) title: String,
-    /// The same without the number.
+    /// The same without the number; for a reply, that of the first message.
     subject: String,
     /// Who did what, where and when; for several findings, a line for each.
     summary: String,
@@ -94,7 +94,7 @@ impl Message {
         let details = headline.map_or(&*alert, |finding| &finding.alert);
         Self {
             title: format!("{subject}{}", count(notification, &document)),
-            subject,
+            subject: wording::reply_subject(notification).unwrap_or(subject),
             summary: wording::summary(notification),
             advice: notification
                 .advice

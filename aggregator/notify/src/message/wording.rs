@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Scope};
 use tiercel_state::{Content, Finding, FindingGroup, FindingSpread, Notification, RateLimitSummary, UnixMillis};
 
 use super::document::{names, top_hosts};
@@ -19,7 +19,6 @@ const LINES_MAX: usize = 8;
 /// Returns what has happened and where. `alert` stands for the whole notification.
 pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
     let (priority, rule) = (alert.priority.name(), &alert.rule);
-    let on = |place: &str| if place.is_empty() { String::new() } else { format!(" on {place}") };
     let title = match (&notification.content, &notification.incident) {
         (Content::Group(group), Some(thread)) => {
             let rule = headline(group).map_or(&**rule, |spread| &spread.rule);
@@ -30,12 +29,29 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
         (Content::Group(group), None) if alert.hostname.is_empty() && group.resources().len() > 1 => {
             format!("{priority}: {rule} on {} resources", group.resources().len())
         }
-        (Content::Finding(finding), _) if alert.pod().is_some() => {
-            format!("{priority}: {rule} in {}", finding.resource)
-        }
+        (Content::Finding(finding), _) => format!("{priority}: {rule}{}", in_or_on(finding)),
         _ => format!("{priority}: {rule}{}", on(&alert.hostname)),
     };
     one_line(&title)
+}
+
+/// Returns the subject of a reply. It repeats that of the first message, or Gmail would begin another conversation.
+pub(super) fn reply_subject(notification: &Notification) -> Option<String> {
+    let (priority, rule) = notification.incident.as_ref()?.subject.as_ref()?;
+    let finding = match &notification.content {
+        Content::Finding(finding) => finding,
+        Content::Group(group) => group.spreads.iter().find_map(|spread| spread.example.as_ref())?,
+        Content::RateLimitSummary(_) => return None,
+    };
+    Some(one_line(&format!("Re: {}: {rule}{}", priority.name(), in_or_on(finding))))
+}
+
+fn in_or_on(Finding { alert, resource, .. }: &Finding) -> String {
+    if alert.pod().is_some() { format!(" in {resource}") } else { on(&alert.hostname) }
+}
+
+fn on(hostname: &str) -> String {
+    if hostname.is_empty() { String::new() } else { format!(" on {hostname}") }
 }
 
 /// Returns the latest of the most severe findings: the first ones often repeat the rule of the thread.
@@ -55,7 +71,10 @@ pub(super) fn summary(notification: &Notification) -> String {
             let incident = record.map(|it| {
                 format!(" Part of an incident with {} findings, up to {}.", it.findings.len(), it.priority.name())
             });
-            format!("{} {}{}{}", action(&finding.alert), place(finding), incident.unwrap_or_default(), spread(' '))
+            let login = notification.incident.as_ref().and_then(|thread| Scope::login(&thread.record.name));
+            let login = login.map(|login| format!(" Login of {}.", value(login)));
+            let [login, incident] = [login, incident].map(Option::unwrap_or_default);
+            format!("{} {}{login}{incident}{}", action(&finding.alert), place(finding), spread(' '))
         }
         Content::Group(group) => list(group, notification.incident.is_some()) + &spread('\n'),
         Content::RateLimitSummary(summary) => storm(summary),
@@ -101,7 +120,11 @@ fn list(group: &FindingGroup, is_one_incident: bool) -> String {
         };
         format!("• {}{activity}{place}", value(rule))
     };
-    let mut lines: Vec<String> = group.spreads.iter().take(LINES_MAX).map(line).collect();
+    let mut shown = Vec::from_iter(group.spreads.iter().take(LINES_MAX));
+    if is_one_incident {
+        shown.sort_by_key(|spread| spread.example.as_ref().map_or(u64::MAX, |finding| finding.alert.time.0));
+    }
+    let mut lines: Vec<String> = shown.into_iter().map(line).collect();
     let rest = group.spreads.get(LINES_MAX..).unwrap_or_default();
     let more = rest.iter().flat_map(|spread| spread.resources.values()).sum::<u64>() + group.omitted;
     let rules: BTreeSet<&str> = rest.iter().map(|spread| &*spread.rule).collect();
@@ -178,19 +201,44 @@ mod tests {
         .assert_eq(&cases.map(|(time, fields)| first_lines(time, &fields)).concat());
     }
 
+    /// Makes a notification a reply to [`examples::finding`].
+    fn reply(notification: Notification, name: &str, pods: usize) -> Notification {
+        let Content::Finding(finding) = examples::finding().content else { unreachable!("it is a finding") };
+        let record = json!({
+            "id": finding.alert_id, "name": name, "first_at": 0, "last_at": 0, "priority": finding.alert.priority,
+            "tactics": 0, "alerts": 2, "findings": [], "has_more_findings": false, "sender": finding.sender,
+            "places": Vec::from_iter((0..pods).map(|pod| ("node-3", format!("cart-{pod}")))),
+        });
+        let record = serde_json::from_value(record).unwrap();
+        let subject = Some((finding.alert.priority, finding.alert.rule.clone()));
+        let incident = Some(tiercel_state::IncidentThread { root: 0, subject, is_reply: true, record });
+        Notification { incident, ..notification }
+    }
+
+    #[test]
+    fn reply_has_the_subject_of_the_first_message_and_the_order_of_the_events() {
+        let Content::Finding(first) = examples::finding().content else { unreachable!("it is a finding") };
+        let Content::Group(mut group) = examples::group().content else { unreachable!("it is a group") };
+        let spread = |(rule, time): (&str, u64)| {
+            let alert = Alert { rule: rule.into(), time: tiercel_alert::Timestamp(time), ..Alert::clone(&first.alert) };
+            let example = Some(Finding { alert: alert.into(), ..first.clone() });
+            FindingSpread { rule: rule.into(), example, ..group.spreads[0].clone() }
+        };
+        group.spreads = [("Later", 2), ("Earlier", 1)].map(spread).into();
+        let reply = reply(Notification { content: Content::Group(group), ..examples::group() }, "web-1", 1);
+        assert_eq!(reply_subject(&reply), Some(format!("Re: {}", title(&examples::finding(), &first.alert))));
+        assert!(summary(&reply).starts_with("• Earlier"), "{}", summary(&reply));
+    }
+
+    #[test]
+    fn message_says_where_a_login_came_from() {
+        let text = summary(&reply(examples::finding(), "web-1, login of carol from 192.0.2.7", 1));
+        assert!(text.ends_with(" UTC. Login of carol from 192.0.2.7."), "{text}");
+    }
+
     #[test]
     fn message_says_when_its_incident_has_spread() {
-        let ending = |notification: Notification, pods: usize| {
-            let Content::Finding(finding) = examples::finding().content else { unreachable!("it is a finding") };
-            let record = json!({
-                "id": finding.alert_id, "name": "shop/cart", "first_at": 0, "last_at": 0, "priority": finding.alert.priority,
-                "tactics": 0, "alerts": 2, "findings": [], "has_more_findings": false, "sender": finding.sender,
-                "places": Vec::from_iter((0..pods).map(|pod| ("node-3", format!("cart-{pod}")))),
-            });
-            let record = serde_json::from_value(record).unwrap();
-            let incident = Some(tiercel_state::IncidentThread { root: 0, is_reply: true, record });
-            summary(&Notification { incident, ..notification })
-        };
+        let ending = |notification, pods| summary(&reply(notification, "shop/cart", pods));
         assert!(ending(examples::finding(), 1).ends_with(" UTC."));
         assert!(ending(examples::finding(), 2).ends_with(" UTC. It has reached at least 2 pods or hosts."));
         assert!(ending(examples::group(), 3).ends_with("\nIt has reached at least 3 pods or hosts."));

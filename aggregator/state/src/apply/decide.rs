@@ -6,7 +6,7 @@ use tiercel_alert::{Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
 use uuid::Uuid;
 
-use crate::delivery::groups::{GroupContent, GroupResult};
+use crate::delivery::groups::{Group, GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
 use crate::format::{FURTHER_NODES_FORMAT, INCIDENTS_FORMAT};
 use crate::policy::OTHER_RULES;
@@ -249,8 +249,11 @@ impl State {
         };
         group.clone().or_else(|| self.spreads.group(receiver, alert, self.now, window_end, is_over)).or_else(|| {
             let replies = self.reply_group(receiver, alert, record)?;
-            // A rollout with several findings must not begin a thread on the next host either.
-            self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
+            // A rollout with several findings must not begin a thread on the next host either. But no rate limit applies to
+            // replies, and a flood must not evict the spreads of others.
+            if !self.groups.get(replies.key).is_some_and(Group::is_overflowing) {
+                self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
+            }
             Some(replies)
         })
     }
@@ -274,7 +277,9 @@ impl State {
                 self.counters.routed_notified += 1;
                 let window_end = self.now.plus_ms(policy.dedup_window_ms);
                 self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
-                self.begin_thread(receiver, alert, record);
+                if let Some(record) = record.filter(|record| record.labels.receivers.contains(receiver)) {
+                    self.begin_thread(receiver, alert, record.id);
+                }
                 continue;
             } else {
                 self.counters.routed_overflowed += 1;
@@ -295,6 +300,7 @@ impl State {
 
     /// Enqueues the notifications of groups that are due.
     pub(super) fn send_groups(&mut self, effects: &mut Vec<Effect>) {
+        self.groups.due(self.now).into_iter().for_each(|key| self.split_reply(key, effects));
         let messages = self.groups.finish(self.now);
         self.enqueue_groups(messages, effects);
     }
@@ -346,7 +352,7 @@ impl State {
     /// Enqueues a notification, or merges it into a pending one about the same subject. Returns the content when too
     /// much is pending for the receiver.
     #[expect(clippy::result_large_err, reason = "the caller needs the rejected content")]
-    fn enqueue(
+    pub(super) fn enqueue(
         &mut self,
         receiver: &Text,
         content: PendingContent,

@@ -271,9 +271,9 @@ impl State {
     }
 
     /// Cancels pending notifications that are silenced now. Claimed ones may already be on their way.
-    pub(super) fn cancel_silenced(&mut self) {
+    pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
         let (cancelled, suppressed) =
-            self.groups.cancel(|content| content.cancel(&self.silences, &self.tracked_findings, self.now));
+            self.groups.cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
         self.counters.routed_cancelled += cancelled;
         suppressed.iter().for_each(|(receiver, fingerprint)| self.findings.unmark_notified(*fingerprint, receiver));
         let mut were_counted = cancelled > suppressed.len() as u64;
@@ -284,6 +284,7 @@ impl State {
         if were_counted {
             self.unmark_counted();
         }
+        self.close_threads(effects);
     }
 
     /// Marks findings as not notified after a notification that only counted them was cancelled. It is not stored which ones

@@ -402,7 +402,7 @@ impl State {
         let before = self.now;
         self.now = self.now.max(at);
         if self.silences.any_began(before, self.now) {
-            self.cancel_silenced();
+            self.cancel_silenced(effects);
         }
         for fingerprint in self.findings.expire(self.now) {
             self.alerts_counted(fingerprint, effects);
@@ -420,6 +420,8 @@ impl State {
             }
             self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
             self.expire_threads();
+            // A reply that they have waited for may have failed.
+            self.close_threads(effects);
             self.samples.expire(self.now);
             self.agents.expire(self.now);
             self.rule_bundles.expire(&self.agents);

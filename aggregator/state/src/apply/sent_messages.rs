@@ -88,14 +88,18 @@ impl State {
         }
     }
 
-    /// Closes the messages that have waited for these resolved findings without containing them.
-    pub(super) fn close_threads(&mut self, fingerprints: &[u128], effects: &mut Vec<Effect>) {
-        for (root, receiver) in self.threads_of_incidents_with(fingerprints) {
-            if self.last_message(root, &receiver).is_some_and(|message| !message.is_closed)
-                && matches!(self.message_decision(root, &receiver), Some(Decision::Resolved(_)))
-            {
-                self.update_message(root, receiver, effects);
-            }
+    /// Closes the messages that were kept open by findings which they do not contain, unless they still are.
+    pub(super) fn close_threads(&mut self, effects: &mut Vec<Effect>) {
+        for (root, receiver) in self.all_threads() {
+            self.close_thread(root, receiver, effects);
+        }
+    }
+
+    pub(super) fn close_thread(&mut self, root: u128, receiver: Text, effects: &mut Vec<Effect>) {
+        if self.last_message(root, &receiver).is_some_and(|message| !message.is_closed)
+            && matches!(self.message_decision(root, &receiver), Some(Decision::Resolved(_)))
+        {
+            self.update_message(root, receiver, effects);
         }
     }
 
@@ -225,14 +229,16 @@ impl State {
     fn message_decision(&self, fingerprint: u128, receiver: &str) -> Option<&Decision> {
         let needs_decision =
             |reply: &u128| self.tracked_findings.get(*reply).is_some_and(|it| it.priority <= Priority::Warning);
-        let Some(own) = self.decision(fingerprint) else {
+        let own = self.decision(fingerprint);
+        if own.is_none() && self.tracked_findings.get(fingerprint).is_some() {
             return if needs_decision(&fingerprint) {
                 None
             } else {
                 self.resolution_of_incident(fingerprint, receiver)
             };
-        };
-        let waiting = self.waiting_replies_to(fingerprint, receiver).filter(|_| matches!(own, Decision::Resolved(_)));
+        }
+        let is_acknowledged = matches!(own, Some(Decision::Acknowledged(_)));
+        let waiting = self.waiting_replies_to(fingerprint, receiver).filter(|_| !is_acknowledged);
         let replies = self.replies_to(fingerprint, receiver).chain(waiting);
         self.decision(self.progress_of(replies.filter(needs_decision).chain([fingerprint])).1?)
     }

@@ -13,10 +13,11 @@ use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::collections::expiring::Expiring;
+use crate::delivery::groups::{Group, GroupContent};
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::routing::route::hash;
 use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
-use crate::{Content, Decision, FindingStatus, Grouping, IncidentThread, State, StoredAlert};
+use crate::{Content, Decision, Effect, FindingStatus, Grouping, IncidentThread, State, StoredAlert};
 
 /// Delay of the first reply: most attacks are scripts that take a few seconds.
 const WAIT_MS: u64 = 30_000;
@@ -92,6 +93,9 @@ impl State {
         if record.is_new_place {
             self.groups.unmark_notified(key, alert.fingerprint);
         }
+        if let Some(group) = self.groups.get(key) {
+            return Some(Arc::clone(&group.grouping));
+        }
         let labels = vec![("incident".into(), record.id.to_string().into())];
         Some(Arc::new(Grouping {
             key,
@@ -103,9 +107,8 @@ impl State {
     }
 
     /// Makes the notification about this finding the one that gets the replies.
-    pub(super) fn begin_thread(&mut self, receiver: &Text, alert: &StoredAlert, record: Option<&Membership>) {
-        let Some(record) = record.filter(|record| record.labels.receivers.contains(receiver)) else { return };
-        let (root, incident, now) = (alert.fingerprint, record.id, self.now);
+    pub(super) fn begin_thread(&mut self, receiver: &Text, alert: &StoredAlert, incident: AlertId) {
+        let (root, now) = (alert.fingerprint, self.now);
         let Threads { by_root, latest } = &mut self.threads;
         // For a pager, the root is the key of the incident, so earlier replies still belong to it.
         let replies = by_root.remove(root_key(root, receiver)).map(|thread| thread.replies).unwrap_or_default();
@@ -130,27 +133,56 @@ impl State {
         }
     }
 
-    /// Takes resolved findings out of the replies that are not due yet: a reply would open the incident of a pager again.
-    pub(super) fn cancel_replies(&mut self, fingerprints: &[u128]) {
-        let (cancelled, _) = self.groups.cancel(|content| match self.threads.latest.get(content.key, self.now) {
-            Some(_) => content.remove(fingerprints),
-            None => Vec::new(),
+    /// Takes resolved findings out of the groups of receivers with threads, where they would wake somebody. Programs still get them.
+    pub(super) fn cancel_resolved(&mut self, fingerprints: &[u128]) {
+        let receivers = BTreeSet::from_iter(self.threads.by_root.iter().map(|(_, _, thread)| &thread.receiver));
+        let fingerprints = BTreeSet::from_iter(fingerprints);
+        let (cancelled, _) = self.groups.cancel(|receiver, content| {
+            content.remove(|fingerprint| fingerprints.contains(&fingerprint) && receivers.contains(receiver))
         });
         self.counters.routed_cancelled += cancelled;
     }
 
+    /// If somebody has decided about the root while an equally severe finding was waiting, that leaves the reply and begins
+    /// another thread, as if it had come after the decision.
+    pub(super) fn split_reply(&mut self, key: u128, effects: &mut Vec<Effect>) {
+        let latest = self.threads.latest.get(key, self.now).filter(|it| self.decision(it.root).is_some());
+        let Some(latest) = latest.copied() else { return };
+        let Some(Group { receiver, gathered: Some(reply), .. }) = self.groups.get(key) else { return };
+        let is_urgent = |fingerprint, priority| priority <= latest.priority && self.decision(fingerprint).is_none();
+        let receiver = receiver.clone();
+        if let Some(root) = reply.findings.iter().find(|it| is_urgent(it.alert.fingerprint, it.alert.priority)).cloned()
+        {
+            if self.enqueue(&receiver, PendingContent::Finding(root.clone()), effects).is_ok() {
+                self.counters.routed_gathered += 1;
+                self.groups.split(key, root.alert.fingerprint, self.now);
+                self.begin_thread(&receiver, &root.alert, latest.incident);
+            }
+        } else if reply.others.iter().any(|(fingerprint, other)| is_urgent(*fingerprint, other.priority)) {
+            // Without its alert it cannot be a root, so the whole reply becomes a message of its own.
+            self.threads.latest.remove(key);
+        }
+        self.close_thread(latest.root, receiver, effects);
+    }
+
     /// Describes the thread that a notification begins, updates or replies to.
     pub(super) fn thread_of(&self, row: &Row) -> Option<IncidentThread> {
-        let (root, id, is_reply) = match &row.content {
+        let (root, id, reply_priority) = match &row.content {
             PendingContent::Group(group) => {
-                self.threads.latest.get(group.key, self.now).map(|it| (it.root, it.incident, true))?
+                self.threads.latest.get(group.key, self.now).map(|it| (it.root, it.incident, Some(it.priority)))?
             }
             PendingContent::Finding(finding) | PendingContent::Update(finding) => {
-                self.thread(finding.alert.fingerprint, &row.receiver).map(|it| (it.root, it.incident, false))?
+                self.thread(finding.alert.fingerprint, &row.receiver).map(|it| (it.root, it.incident, None))?
             }
             PendingContent::RateLimitSummary(_) | PendingContent::GroupUpdate(_) => return None,
         };
-        Some(IncidentThread { root, is_reply, record: Arc::clone(self.incidents.get(id)?) })
+        let subject = reply_priority.zip(self.tracked_findings.get(root).map(|it| it.rule.clone()));
+        Some(IncidentThread {
+            root,
+            subject,
+            is_reply: reply_priority.is_some(),
+            record: Arc::clone(self.incidents.get(id)?),
+        })
     }
 
     /// Gives a reply the priority of its thread: it must not make the incident of a pager less severe.
@@ -176,11 +208,12 @@ impl State {
         self.thread(root, receiver).into_iter().flat_map(|thread| thread.replies.iter().copied())
     }
 
-    /// Returns the findings in the next reply to a message.
+    /// Returns the findings in the undelivered replies to a message.
     pub(super) fn waiting_replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
         let key = self.thread(root, receiver).map(|thread| group_key(thread.incident, receiver));
         let key = key.filter(|key| self.threads.latest.get(*key, self.now).is_some_and(|it| it.root == root));
-        key.into_iter().flat_map(|key| self.groups.waiting(key))
+        let gathered = key.and_then(|key| self.groups.get(key)?.gathered.as_ref());
+        key.into_iter().flat_map(|key| self.outbox.of_group(key)).chain(gathered).flat_map(GroupContent::fingerprints)
     }
 
     /// Returns the last decision about the incident of a thread, if that has resolved it after the latest alert of the root.
@@ -191,15 +224,9 @@ impl State {
         (is_resolved && self.tracked_findings.get(root)?.last_at <= last.since()).then_some(last)
     }
 
-    /// Returns root and receiver of the threads of all incidents that may have one of the findings.
-    pub(super) fn threads_of_incidents_with(&self, fingerprints: &[u128]) -> Vec<(u128, Text)> {
-        let fingerprints = BTreeSet::from_iter(fingerprints);
-        let threads = self.threads.by_root.iter().filter(|(_, _, thread)| {
-            self.incidents.get(thread.incident).is_some_and(|record| {
-                record.has_more_findings || record.findings.iter().any(|it| fingerprints.contains(&it.fingerprint))
-            })
-        });
-        threads.map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
+    /// Returns root and receiver of each thread.
+    pub(super) fn all_threads(&self) -> Vec<(u128, Text)> {
+        self.threads.by_root.iter().map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
     }
 
     /// Returns root and receiver of the threads with a reply about the finding.

@@ -26,7 +26,7 @@ impl State {
                 let action = if before.is_some() { "update silence" } else { "create silence" };
                 let silence = Silence { author: author.to_string().into(), updated_at: now, alerts: 0, ..silence };
                 self.silences.set(silence, now)?;
-                self.cancel_silenced();
+                self.cancel_silenced(effects);
                 // A silence without a start time starts now, so its duration is known only after it was set.
                 let after = self.silences.get(id).map(Silence::describe);
                 Change::new(action, id, before.unwrap_or_default(), after.unwrap_or_default())
@@ -137,8 +137,8 @@ impl State {
             return Err(UserActionError::Unknown);
         }
         if matches!(status, NewStatus::Resolved { .. }) {
-            self.cancel_replies(fingerprints);
-            self.close_threads(fingerprints, effects);
+            self.cancel_resolved(fingerprints);
+            self.close_threads(effects);
         }
         let (action, note) = match status {
             NewStatus::Open => ("reopen findings", String::new()),

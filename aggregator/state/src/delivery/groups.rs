@@ -5,6 +5,7 @@
 //! state, so a new leader does not restart them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -48,7 +49,7 @@ pub(crate) struct Groups {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
     pub(crate) receiver: Text,
-    grouping: Arc<Grouping>,
+    pub(crate) grouping: Arc<Grouping>,
     /// When the group is sent, becomes idle, or is removed.
     pub(crate) due: UnixMillis,
     pub(crate) is_resting: bool,
@@ -76,10 +77,18 @@ pub(crate) struct GroupContent {
     /// Findings of different things, up to a limit.
     pub(crate) findings: Vec<PendingFinding>,
     /// Further findings by fingerprint, such as the same on other resources.
-    pub(crate) others: BTreeMap<u128, OtherFinding>,
+    pub(crate) others: Others,
     /// Findings that are only counted.
     pub(crate) omitted: u64,
     omitted_kinds: Kinds,
+}
+
+/// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the size.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<u128, OtherFinding>", into = "BTreeMap<u128, OtherFinding>")]
+pub(crate) struct Others {
+    by_fingerprint: BTreeMap<u128, OtherFinding>,
+    bytes: usize,
 }
 
 /// Kinds of the findings that are only counted, so that silences can cover them.
@@ -182,14 +191,17 @@ impl Groups {
 
     /// Lets `remove` take findings out of what each group has gathered. Returns their number, and the affected pairs of receiver
     /// and finding.
-    pub(crate) fn cancel(&mut self, remove: impl Fn(&mut GroupContent) -> Vec<u128>) -> (u64, Vec<(Text, u128)>) {
+    pub(crate) fn cancel(
+        &mut self,
+        remove: impl Fn(&Text, &mut GroupContent) -> Vec<u128>,
+    ) -> (u64, Vec<(Text, u128)>) {
         let mut cancelled = 0;
         let mut suppressed = Vec::new();
         for group in self.by_key.values_mut() {
             let Some(content) = &mut group.gathered else { continue };
             let findings = content.findings_len();
             let bytes = content.bytes();
-            for fingerprint in remove(content) {
+            for fingerprint in remove(&group.receiver, content) {
                 group.notified.remove(fingerprint);
                 suppressed.push((group.receiver.clone(), fingerprint));
             }
@@ -245,9 +257,26 @@ impl Groups {
         changed.next().map(|(_, group)| group.due)
     }
 
-    /// The findings in the next notification of a group.
-    pub(crate) fn waiting(&self, key: u128) -> impl Iterator<Item = u128> {
-        self.by_key.get(&key).into_iter().flat_map(|group| &group.gathered).flat_map(GroupContent::fingerprints)
+    /// Returns the keys of the groups that are due.
+    pub(crate) fn due(&self, now: UnixMillis) -> Vec<u128> {
+        self.by_due.iter().take_while(|(due, _)| *due <= now).map(|(_, key)| *key).collect()
+    }
+
+    /// Takes a finding out of a group because it is sent alone. The others wait again, so that they arrive after it.
+    pub(crate) fn split(&mut self, key: u128, fingerprint: u128, now: UnixMillis) {
+        let Some(group) = self.by_key.get_mut(&key) else { return };
+        let Some(content) = &mut group.gathered else { return };
+        self.gathered_bytes -= content.bytes();
+        content.remove(|it| it == fingerprint);
+        self.gathered_bytes += content.bytes();
+        group.gathered.take_if(|content| content.findings_len() == 0);
+        self.by_due.remove(&(group.due, key));
+        group.due = now.plus_ms(group.grouping.wait_ms);
+        self.by_due.insert((group.due, key));
+    }
+
+    pub(crate) fn get(&self, key: u128) -> Option<&Group> {
+        self.by_key.get(&key)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Group> {
@@ -265,6 +294,11 @@ impl Group {
         let receiver = receiver.clone();
         let grouping = grouping.clone();
         Self { receiver, grouping, due: now, is_resting: true, gathered: None, notified: Expiring::default() }
+    }
+
+    /// Whether its next notification has more findings than it can list.
+    pub(crate) fn is_overflowing(&self) -> bool {
+        self.gathered.as_ref().is_some_and(|content| content.omitted > 0)
     }
 
     #[cfg(test)]
@@ -286,7 +320,7 @@ impl GroupContent {
             since: first.received_at,
             until: first.received_at,
             findings: Vec::new(),
-            others: BTreeMap::new(),
+            others: Others::default(),
             omitted: 0,
             omitted_kinds: Kinds::default(),
         }
@@ -304,7 +338,7 @@ impl GroupContent {
         if self.others.get(&fingerprint).is_some_and(|known| known.priority < priority) {
             return false;
         }
-        let is_new = self.others.remove(&fingerprint).is_none();
+        let is_new = self.others.remove(fingerprint).is_none();
         // A notification must show at least one finding.
         let has_slot = self.findings.is_empty() || (has_room && self.findings.len() < FINDINGS_PER_MESSAGE_MAX);
         let other = match self.findings.iter_mut().find(|known| known.alert.spread_key == spread_key) {
@@ -351,13 +385,13 @@ impl GroupContent {
         for finding in later.findings {
             self.add(finding, true);
         }
-        for (fingerprint, other) in later.others {
+        for (fingerprint, other) in later.others.by_fingerprint {
             let shown = self.findings.iter().find(|known| known.alert.fingerprint == fingerprint);
             let known = shown.map(|shown| shown.alert.priority);
             let known = known.or_else(|| self.others.get(&fingerprint).map(|known| known.priority));
             if known.is_none_or(|priority| other.priority < priority) {
                 self.findings.retain(|known| known.alert.fingerprint != fingerprint);
-                self.others.remove(&fingerprint);
+                self.others.remove(fingerprint);
                 self.add_other(fingerprint, other, true);
             }
         }
@@ -370,8 +404,8 @@ impl GroupContent {
     pub(crate) fn cancel(&mut self, silences: &Silences, known: &TrackedFindings, now: UnixMillis) -> Vec<u128> {
         let cancelled = self.findings.extract_if(.., |finding| silences.covers(&finding.alert, known, now));
         let mut fingerprints: Vec<u128> = cancelled.map(|finding| finding.alert.fingerprint).collect();
-        let others = self.others.extract_if(.., |fingerprint, it| silences.covers_other(*fingerprint, it, known, now));
-        fingerprints.extend(others.map(|(fingerprint, _)| fingerprint));
+        fingerprints
+            .extend(self.others.remove_if(|fingerprint, it| silences.covers_other(fingerprint, it, known, now)));
         let Kinds { known: kinds, are_more } = &self.omitted_kinds;
         let is_empty = self.findings.is_empty() && self.others.is_empty();
         let is_covered = |(rule, hostname, priority): &(Text, Text, Priority)| {
@@ -383,12 +417,11 @@ impl GroupContent {
         fingerprints
     }
 
-    /// Removes these findings, and returns those that it had.
-    pub(crate) fn remove(&mut self, fingerprints: &[u128]) -> Vec<u128> {
-        let removed: Vec<u128> = self.fingerprints().filter(|it| fingerprints.contains(it)).collect();
-        self.findings.retain(|finding| !removed.contains(&finding.alert.fingerprint));
-        self.others.retain(|fingerprint, _| !removed.contains(fingerprint));
-        removed
+    /// Removes the selected findings, and returns their fingerprints.
+    pub(crate) fn remove(&mut self, is_selected: impl Fn(u128) -> bool) -> Vec<u128> {
+        let shown = self.findings.extract_if(.., |finding| is_selected(finding.alert.fingerprint));
+        let others = self.others.remove_if(|fingerprint, _| is_selected(fingerprint));
+        shown.map(|finding| finding.alert.fingerprint).chain(others).collect()
     }
 
     /// Whether a silence covers part of the content, or may cover it.
@@ -413,8 +446,7 @@ impl GroupContent {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let findings = self.findings.iter().map(|finding| finding.alert.body.len()).sum::<usize>();
-        findings + self.others.values().map(OtherFinding::bytes).sum::<usize>()
+        self.findings.iter().map(|finding| finding.alert.body.len()).sum::<usize>() + self.others.bytes
     }
 
     /// The common rule of all shown findings, if there is one.
@@ -434,6 +466,43 @@ impl GroupContent {
         }
         summary.add_unseen(self.others.len() as u64 + self.omitted);
         summary
+    }
+}
+
+impl Others {
+    fn insert(&mut self, fingerprint: u128, other: OtherFinding) {
+        self.bytes += other.bytes();
+        self.bytes -= self.by_fingerprint.insert(fingerprint, other).map_or(0, |replaced| replaced.bytes());
+    }
+
+    fn remove(&mut self, fingerprint: u128) -> Option<OtherFinding> {
+        self.by_fingerprint.remove(&fingerprint).inspect(|removed| self.bytes -= removed.bytes())
+    }
+
+    /// Removes the selected findings, and returns their fingerprints.
+    fn remove_if(&mut self, is_selected: impl Fn(u128, &OtherFinding) -> bool) -> Vec<u128> {
+        let removed = self.by_fingerprint.extract_if(.., |fingerprint, other| is_selected(*fingerprint, other));
+        removed.inspect(|(_, other)| self.bytes -= other.bytes()).map(|(fingerprint, _)| fingerprint).collect()
+    }
+}
+
+impl Deref for Others {
+    type Target = BTreeMap<u128, OtherFinding>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_fingerprint
+    }
+}
+
+impl From<BTreeMap<u128, OtherFinding>> for Others {
+    fn from(by_fingerprint: BTreeMap<u128, OtherFinding>) -> Self {
+        Self { bytes: by_fingerprint.values().map(OtherFinding::bytes).sum(), by_fingerprint }
+    }
+}
+
+impl From<Others> for BTreeMap<u128, OtherFinding> {
+    fn from(others: Others) -> Self {
+        others.by_fingerprint
     }
 }
 

@@ -38,6 +38,8 @@ pub(crate) struct Outbox {
     /// Receivers and topics of these rows. Notifications about a topic are sent one after another, because a message can
     /// refer to the previous one.
     claimed_topics: BTreeSet<(Text, Topic, NotificationId)>,
+    /// All rows of groups, by the key of the group.
+    of_groups: BTreeSet<(u128, NotificationId)>,
     loads: BTreeMap<Text, Load>,
 }
 
@@ -250,6 +252,14 @@ impl Outbox {
         sending.is_some_and(|sending| row.content.priority() >= sending.content.priority())
     }
 
+    /// The undelivered notifications of a group.
+    pub(crate) fn of_group(&self, key: u128) -> impl Iterator<Item = &GroupContent> {
+        let ids = self.of_groups.range((key, NotificationId(0))..=(key, NotificationId(u64::MAX)));
+        ids.filter_map(
+            |(_, id)| if let PendingContent::Group(group) = &self.get(*id)?.content { Some(group) } else { None },
+        )
+    }
+
     /// Rows with an attempt in progress.
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &Row)> {
         self.claimed.iter().filter_map(|id| self.rows.get(id).map(|row| (*id, row)))
@@ -286,11 +296,17 @@ impl Outbox {
                 self.claimed_topics.insert((row.receiver.clone(), row.content.topic(), id));
             }
         }
+        if let PendingContent::Group(group) = &row.content {
+            self.of_groups.insert((group.key, id));
+        }
         self.rows.insert(id, row);
     }
 
     fn remove(&mut self, id: NotificationId) -> Option<Row> {
         let row = self.rows.remove(&id)?;
+        if let PendingContent::Group(group) = &row.content {
+            self.of_groups.remove(&(group.key, id));
+        }
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending.remove(&(row.receiver.clone(), row.content.priority(), due, id));

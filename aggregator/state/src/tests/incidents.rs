@@ -202,6 +202,136 @@ fn message_stays_open_while_a_finding_waits_for_its_reply() {
 }
 
 #[test]
+fn resolved_finding_of_a_further_host_is_sent_only_to_programs() {
+    check(
+        "0s direct s/a+h1@pager,hook t/a+h2@pager,hook
+        10s resolve a+h2 true_positive
+        30s tick",
+        expect![[r#"
+            0s pager: message: a+h1 on h1
+            0s hook: message: a+h1 on h1
+            30s hook: message: a+h2 on h2
+            30s hook: update Resolved: a+h2 on h2
+        "#]],
+    );
+}
+
+#[test]
+fn message_is_closed_when_the_reply_that_it_waits_for_is_silenced_or_fails() {
+    check(
+        "0s direct s/a@pager s/b@pager t/c^@pager t/d@pager
+        10s resolve a true_positive
+        10s resolve c true_positive
+        20s silence 1 0 99 rule=b
+        30s claim 6 !
+        30s rejected 6/1
+        3700s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            0s pager: message: c^ on web-1
+            10s pager: update Open: a on web-1
+            10s pager: update Open: c^ on web-1
+            20s pager: update Resolved: a on web-1
+            3700s pager: update Resolved: c^ on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn equally_severe_finding_that_waited_during_a_decision_wakes_somebody() {
+    check(
+        "0s direct s/a@pager s/n_@pager s/b@pager s/c@pager
+        1s direct t/d@pager t/e@pager u/f@pager u/g@pager
+        10s acknowledge a 600
+        10s resolve d benign
+        30s tick
+        30s resolve g benign
+        31s tick
+        60s tick",
+        expect![[r#"
+            0s pager: message: a on web-1
+            1s pager: message: d on web-1
+            1s pager: message: f on web-1
+            10s pager: update Acknowledged: a on web-1
+            10s pager: update Open: d on web-1
+            30s pager: message: b on web-1
+            31s pager: message: e on web-1
+            31s pager: update Resolved: d on web-1
+            60s pager: reply to b (m6): c n
+        "#]],
+    );
+}
+
+#[test]
+fn message_stays_open_while_its_reply_is_retried() {
+    check(
+        "0s direct s/a^@pager s/b@pager x@none
+        10s resolve a true_positive
+        30s claim 3 !
+        31s timeout 3/1 !
+        32s claim 3 !
+        33s resolve x true_positive
+        34s sent 3/2 m",
+        expect![[r#"
+            0s pager: message: a^ on web-1
+            10s pager: update Open: a^ on web-1
+            34s pager: update Open: a^ on web-1
+        "#]],
+    );
+}
+
+#[test]
+fn open_finding_beyond_those_that_a_reply_shows_wakes_somebody_too() {
+    let decided = "a b c d e f g h i j k l m n o p q r s t u";
+    let decisions = Vec::from_iter(decided.split(' ').map(|rule| format!("1s acknowledge {rule} 600"))).join("\n");
+    check(
+        &format!("0s direct {} s/v@pager\n{decisions}\n30s tick", session("s", decided)),
+        expect![[r#"
+            0s pager: message: a on web-1
+            1s pager: update Acknowledged: a on web-1
+            30s pager: message: b c d e f g h i j k l m n o p q r s t u v
+        "#]],
+    );
+}
+
+#[test]
+fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
+    let mut state = new_state();
+    state.apply(command(UnixMillis(0), "direct", &["h1/a+h1@pager"]));
+    let flooded = alert("s/x", "pager");
+    let items =
+        (1 << 64..).take(70_000).map(|key| StoredAlert { fingerprint: key, spread_key: key, ..flooded.clone() });
+    state.apply(admit(UnixMillis(1), vec![Batch { origin: Origin::Direct, items: items.map(Item::Alert).collect() }]));
+    state.apply(command(UnixMillis(2), "direct", &["h2/a+h2@pager"]));
+    assert_eq!((state.outbox_len(), state.counters().findings_evicted, state.imbalance()), (2, 0, 0));
+}
+
+#[test]
+fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
+    let mut state = new_state();
+    let run = |state: &mut State, seconds: u64, line: &str| {
+        let words = Vec::from_iter(line.split(' '));
+        state.apply(command(UnixMillis(seconds * 1000), words[0], &words[1..]));
+    };
+    run(&mut state, 0, "direct s/a@pager s/b@pager");
+    for line in ["claim 1 2", "sent 1/1 m", "sent 2/1 m", "resolve a benign", "claim 3", "sent 3/1 m"] {
+        run(&mut state, 30, line);
+    }
+    let noise = alert("n_", "none");
+    let items = (1 << 64..)
+        .take(100_000)
+        .map(|fingerprint| Item::Alert(StoredAlert { fingerprint, priority: Priority::Warning, ..noise.clone() }));
+    run(&mut state, 31, "direct s/b^@none");
+    state.apply(admit(UnixMillis(32_000), vec![Batch { origin: Origin::Direct, items: items.collect() }]));
+    assert!(state.tracked_finding(fingerprint("a")).is_none());
+    run(&mut state, 33, "resolve b true_positive");
+    assert_eq!(
+        describe(&state.notification(NotificationId(4)).unwrap().unwrap()),
+        "pager: update Resolved: a on web-1"
+    );
+}
+
+#[test]
 fn message_about_a_notice_is_resolved_with_its_incident() {
     check(
         "0s direct s/n_@pager s/a@pager s/b^@none
