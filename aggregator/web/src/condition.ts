@@ -112,9 +112,13 @@ export function quote(value: string): string {
 export function withTerm(condition: string, term: string): string {
   const existing = condition.trim();
   if (!existing) return term;
-  if (existing.includes(term)) return existing;
-  const hasOr = tokenize(existing).some((token) => token.kind === "keyword" && token.text === "or");
-  return `${hasOr ? `(${existing})` : existing} and ${term}`;
+  const tokens = tokenize(existing);
+  if (tokens.some(({ kind, text }) => kind === "keyword" && text === "or")) return `(${existing}) and ${term}`;
+  if (existing === term || existing.endsWith(` and ${term}`)) return existing;
+  // Words are searched as texts only as long as nothing looks like a condition.
+  const hasSyntax = /[=<>"(]|^'/.test(existing) || tokens.some(({ kind }) => kind === "keyword");
+  if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator")) return `${existing} and ${term}`;
+  return [...existing.split(/\s+/).map((word) => JSON.stringify(word)), term].join(" and ");
 }
 
 export function equals(field: string, value: string): string {

@@ -108,6 +108,8 @@ export function zoneName(): string {
  * Cyrillic or Greek letters inside of Latin words. Attackers choose the text of alerts.
  */
 export function visible(text: string): string {
+  // The expressions below take long to compile.
+  if (/^[ -~]*$/.test(text)) return text;
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\u115f\u1160\u3164]/gu, codePoint)
     .replace(/[\p{L}\p{M}]+/gu, (word) =>

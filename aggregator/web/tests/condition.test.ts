@@ -30,6 +30,11 @@ describe("completion", () => {
 });
 
 test("a new term keeps the meaning of the condition", () => {
+  expect(withTerm("198.51.100.7 shell in", "a.b = 1")).toBe(`"198.51.100.7" and "shell" and "in" and a.b = 1`);
+  expect(withTerm("fd.name contains x", "a.b = 1")).toBe("fd.name contains x and a.b = 1");
+  expect(withTerm("a.b = 1 or a.b = 2", "a.b = 1")).toBe("(a.b = 1 or a.b = 2) and a.b = 1");
+  expect(withTerm("a.b = 10", "a.b = 1")).toBe("a.b = 10 and a.b = 1");
+  expect(withTerm("a.c = 2 and a.b = 1", "a.b = 1")).toBe("a.c = 2 and a.b = 1");
   expect(withTerm("", equals("hostname", "web-3"))).toBe("hostname = web-3");
   expect(withTerm("a.b = 1 or a.c = 2", equals("rule", `New "x" rule`))).toBe(
     `(a.b = 1 or a.c = 2) and rule = "New \\"x\\" rule"`,

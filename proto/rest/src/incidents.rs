@@ -153,6 +153,10 @@ pub struct Artifact {
     pub other_hosts: usize,
     /// The first three of them.
     pub other_hostnames: Vec<String>,
+    /// Number of other workloads with such alerts, on any host.
+    pub other_workloads: usize,
+    /// The first three of them, such as `shop/checkout`.
+    pub other_workload_names: Vec<String>,
 }
 
 /// Changes the status of the present findings of an incident. Resolved ones are only changed by `open`.
@@ -238,7 +242,7 @@ pub struct QueueItem {
     pub name: String,
     /// Its findings that are not resolved.
     pub findings: Vec<IncidentFinding>,
-    /// Whether it is an incident with further findings, which only a decision about the incident reaches.
+    /// Whether it is an incident with further findings, which only the history knows.
     pub has_more_findings: bool,
     /// When the cluster accepted the latest alert.
     pub last_seen: String,

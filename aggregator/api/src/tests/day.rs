@@ -330,6 +330,27 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
 }
 
 #[actix_web::test]
+async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
+    let alert = |(rule, pod, file, ago_ms): (&str, &str, &str, u64)| {
+        let alert = json!({
+            "rule": rule, "priority": "Warning", "hostname": "node-1", "source": "syscall", "output": rule,
+            "time": rfc3339(UnixMillis(NOW.0 - ago_ms)),
+            "output_fields": {"k8s.ns.name": "shop", "k8s.pod.name": pod, "fd.name": file, "fs.path.written": file},
+        });
+        DayAlert { alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(), is_from_falco: true, attack: None }
+    };
+    let alerts = [("a", "db-0", "/x", 3_000), ("a", "cart-0", "/x", 2_000), ("b", "cart-1", "/y", 1_000)];
+    let day = Day::of(0, alerts.map(alert).into());
+    let incidents = day.get("/incidents", &[]).await;
+    let found = day.get(&format!("/incidents/{}/artifacts", text(&incidents["incidents"][0]["id"])), &[]).await;
+    let describe = |it: &Value| json!([it["value"], it["alerts"], it["new"], it["other_workload_names"]]);
+    assert_eq!(
+        Value::from_iter(items(&found["artifacts"]).iter().map(describe)),
+        json!([["/x", 2, false, ["shop/db"]], ["/y", 1, true, []]])
+    );
+}
+
+#[actix_web::test]
 async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     let mut day = Day::new(seeds().start, 0);
     let ids = day.first_incidents().await;

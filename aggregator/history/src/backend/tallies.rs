@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::{Priority, Tactics};
+use tiercel_alert::{Priority, Scope, Tactics};
 use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::{AlertCounts, UnixMillis};
@@ -17,8 +17,11 @@ use crate::{Cursor, HistoryError, Query};
 /// it, the count is incomplete.
 const COUNTED_MAX: usize = 200_000;
 
-/// Limit for the hosts in [`Occurrences`].
-const HOSTNAMES_MAX: usize = 10_000;
+/// Limit for the hosts and for the workloads in [`Occurrences`].
+const PLACES_MAX: usize = 10_000;
+
+/// The fields that say where something has occurred.
+const PLACE: [&str; 3] = ["hostname", "k8s.ns.name", "k8s.pod.name"];
 
 #[derive(Debug, Clone)]
 pub struct FindingCounts {
@@ -44,6 +47,8 @@ pub struct Occurrences {
     /// When the oldest and the newest alert were received.
     pub times: Option<[UnixMillis; 2]>,
     pub hostnames: BTreeSet<String>,
+    /// Such as `shop/checkout`. Empty for an incident.
+    pub workloads: BTreeSet<String>,
 }
 
 impl Occurrences {
@@ -51,7 +56,7 @@ impl Occurrences {
         let [oldest, newest] = ends.map(|end| end.received_at);
         self.alerts += alerts;
         self.times = Some(self.times.map_or([oldest, newest], |[first, last]| [first.min(oldest), last.max(newest)]));
-        if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(hostname) {
+        if self.hostnames.len() < PLACES_MAX && !self.hostnames.contains(hostname) {
             self.hostnames.insert(hostname.to_owned());
         }
     }
@@ -147,25 +152,41 @@ pub(super) fn occurrences(
     thing: &dyn Fn(&str, &str) -> Option<usize>,
 ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
     let mut found: FxHashMap<usize, Occurrences> = FxHashMap::default();
-    let stopped = backend.count(query, &[fields, &["hostname"]].concat(), None, &mut |part, rows| {
-        let mut named = Vec::new();
+    let stopped = backend.count(query, &[fields, &PLACE].concat(), None, &mut |part, rows| {
+        let places = PLACE.map(|name| part.column(name));
+        // By thing and place: most rows differ in nothing else.
+        let mut counted: FxHashMap<(usize, [u32; 3]), (u64, [Cursor; 2])> = FxHashMap::default();
+        let mut earlier_fields: Vec<(Vec<Option<usize>>, Vec<u32>)> = Vec::new();
         for field in fields {
             let Column { values, numbers } = part.column(field);
             let things = Vec::from_iter(values.iter().map(|value| match value {
                 Some(Value::Text(text)) => thing(field, text),
                 other => thing(field, &texts(field, other).concat()),
             }));
-            if things.iter().any(Option::is_some) {
-                named.extend(rows.iter().filter_map(|row| Some((*row, things[numbers[*row as usize] as usize]?))));
+            if things.iter().all(Option::is_none) {
+                continue;
             }
+            for &row in &rows {
+                let Some(thing) = things[numbers[row as usize] as usize] else { continue };
+                // An alert can name a file in two fields.
+                if earlier_fields.iter().any(|(things, numbers)| things[numbers[row as usize] as usize] == Some(thing))
+                {
+                    continue;
+                }
+                let (place, ends) = (places.each_ref().map(|column| column.numbers[row as usize]), part.ends(row));
+                let (alerts, [oldest, newest]) = counted.entry((thing, place)).or_insert((0, ends));
+                (*alerts, *oldest, *newest) = (*alerts + part.alerts(row), ends[0].min(*oldest), ends[1].max(*newest));
+            }
+            earlier_fields.push((things, numbers));
         }
-        // An alert can name a file in two fields.
-        named.sort();
-        named.dedup();
-        let hosts = part.column("hostname");
-        for (row, thing) in named {
-            let hostname = text(&hosts.values[hosts.numbers[row as usize] as usize]);
-            found.entry(thing).or_default().add(part.alerts(row), part.ends(row), hostname);
+        for ((thing, place), (alerts, ends)) in counted {
+            let [hostname, namespace, pod] = std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
+            let occurrences = found.entry(thing).or_default();
+            occurrences.add(alerts, ends, hostname);
+            if occurrences.workloads.len() < PLACES_MAX && [namespace, pod].iter().all(|it| !["", "<NA>"].contains(it))
+            {
+                occurrences.workloads.insert(Scope::of_pod(namespace, pod));
+            }
         }
     })?;
     Ok((found.into_iter().collect(), stopped.is_none()))

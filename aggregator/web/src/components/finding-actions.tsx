@@ -2,10 +2,10 @@
 import { signal } from "@preact/signals";
 import { useRef, useState } from "preact/hooks";
 import { field } from "../api/alerts";
-import { change } from "../api/client";
+import { change, changeError, get, query, reasonOf } from "../api/client";
 import { may, missingPermission } from "../api/session";
-import type { Alert, Finding } from "../api/types";
-import { quote } from "../condition";
+import type { Alert, Finding, Findings } from "../api/types";
+import { quote, withTerm } from "../condition";
 import { plural, visible } from "../format";
 import { useKeys } from "../keys";
 import { link, navigate } from "../url";
@@ -18,8 +18,8 @@ export interface Subject {
   findings: { fingerprint: string; rule: string }[];
   /** ID of the incident that gets notes. */
   incident?: string;
-  /** IDs of incidents with more findings than are listed. */
-  largeIncidents?: string[];
+  /** Incidents with more findings than are listed, and the condition with which the page shows them. */
+  largeIncidents?: { id: string; last_seen: string; condition?: string }[];
   /** From which a silence is derived. */
   latest?: Alert | null;
 }
@@ -36,16 +36,31 @@ const CHANGED_MAX = 1_000;
 const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(null);
 let isSending = false;
 
-export async function setStatus(
-  { findings, largeIncidents = [] }: Subject,
-  status: string,
-  more: Record<string, string> = {},
-) {
-  const all = [...new Set(findings.map(({ fingerprint }) => fingerprint))];
-  const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
-  for (const id of largeIncidents) {
-    if (!(await change(what, "POST", `/v1/incidents/${id}/status`, { status, ...more }))) return false;
+/** Adds the findings that large incidents had when they were shown. Resolved ones can only be reopened. */
+async function fingerprintsOf({ findings, largeIncidents = [] }: Subject, status: string): Promise<string[]> {
+  const all = [...findings];
+  for (const { id, last_seen, condition = "" } of largeIncidents) {
+    const search = {
+      condition: withTerm(condition, `incident = ${id}`),
+      priority: "notice",
+      until: new Date(Date.parse(last_seen) + 1).toISOString(),
+      limit: CHANGED_MAX,
+    };
+    for (let cursor: string | null = ""; cursor !== null; ) {
+      const page: Findings = await get(query("/v1/findings", { ...search, cursor }));
+      all.push(...page.findings.filter((it) => it.status !== "resolved" || status === "open"));
+      cursor = page.next_cursor;
+    }
   }
+  return [...new Set(all.map(({ fingerprint }) => fingerprint))];
+}
+
+export async function setStatus(subject: Subject, status: string, more: Record<string, string> = {}) {
+  const all = await fingerprintsOf(subject, status).catch((error) => {
+    changeError.value = `Failed to list the findings: ${reasonOf(error)}`;
+  });
+  if (!all) return false;
+  const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
     // An acknowledgement lasts as long as the finding.
     const body = { fingerprints: all.slice(start, start + CHANGED_MAX), status, idle_timeout: "30days", ...more };
@@ -224,6 +239,7 @@ function ResolveDialog({ subject }: { subject: Subject }) {
       <label class="field">
         <span>{needsReason ? "Reason" : "Note (optional)"}</span>
         <textarea name="text" rows={3} required={needsReason} maxLength={4000} />
+        <span class="dim">Everybody who sees one of the findings or a message about it can read this.</span>
       </label>
       <Buttons name="Resolve" />
     </Dialog>

@@ -68,25 +68,27 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
         return (
           <li key={index} class={index === marked ? "alerted" : ""}>
             {indentation}
-            <span class="command" title={visible(process.command || process.exe)}>
-              {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
-              {visible(process.command || process.exe)}
-              {process.parent === null && hasSeveralHosts && <span class="dim"> on {visible(process.agent)}</span>}
-            </span>
-            {process.alerts.map((alert) => (
-              <a
-                key={alert.id}
-                class={priorityClass(alert.priority)}
-                href={href(`/alerts/${alert.id}`)}
-                title={visible(alert.rule)}
-                onClick={(event) => {
-                  event.preventDefault();
-                  onOpen(alert.id, index);
-                }}
-              >
-                {visible(labelOf(alert.rule))}
-              </a>
-            ))}
+            <div>
+              <span class="command" title={visible(process.command || process.exe)}>
+                {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
+                {visible(process.command || process.exe)}
+                {process.parent === null && hasSeveralHosts && <span class="dim"> on {visible(process.agent)}</span>}
+              </span>
+              {process.alerts.map((alert) => (
+                <a
+                  key={alert.id}
+                  class={priorityClass(alert.priority)}
+                  href={href(`/alerts/${alert.id}`)}
+                  title={visible(alert.rule)}
+                  onClick={(event) => {
+                    event.preventDefault();
+                    onOpen(alert.id, index);
+                  }}
+                >
+                  {visible(labelOf(alert.rule))}
+                </a>
+              ))}
+            </div>
             <span class="pid">
               {process.pid || ""} {isOtherUser && visible(process.user)}
             </span>

@@ -87,7 +87,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     [
       `${web}, service php-fpm8.2`,
       /Began in php-fpm8.2 \(pid \d+\) as www-data, without a login/,
-      /xmrig first seen, only here/,
+      /xmrig first seen, only here.*:4444 .*also on .*, in shop\/checkout/s,
     ],
     [login, /as root, in a login of carol from 192.0.2.7/, /ld.so.preload written, first seen, only here/],
     [
@@ -161,22 +161,32 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(ctl("rules", "exceptions")).toMatch(/- rule: "Unexpected outbound connection".*->203.0.113.20:8443/s);
   });
 
-  test("a decision in the queue reaches findings that a large incident does not list", async () => {
-    const names = [..."ghijklmno"].flatMap((first) => [..."pqrstuvwx"].map((second) => first + second));
-    const alert = { priority: "Warning", rule: "Many", hostname: "large", tags: [] };
-    await sendAlerts(
-      names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
-      0,
-    );
-    const stored = async () =>
-      (await (await page.request.get("/api/v1/facets?field=rule&condition=rule%3DMany")).json()).alerts;
-    await expect.poll(stored, { timeout: 20_000 }).toBe(81);
-    await page.goto("/?q=rule+%3D+Many");
+  test.each(["queue", "page"])("a decision in the %s covers all that a large incident had by then", async (rule) => {
+    const names = [..."ghijklmnopqrstu"].flatMap((first, _, all) => all.map((second) => first + second));
+    const get = async (path: string) => (await page.request.get(`/api/v1/${path}&condition=rule%3D${rule}`)).json();
+    const send = async (names: string[], total: number) => {
+      const alert = { priority: "Warning", rule, hostname: `large-${rule}`, tags: [] };
+      await sendAlerts(
+        names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
+        0,
+      );
+      await expect.poll(async () => (await get("facets?field=rule")).alerts, { timeout: 20_000 }).toBe(total);
+    };
+    await send(names, 225);
+    await page.goto(`/?q=large-${rule}`);
     await page.getByRole("row", { name: />64 findings/ }).focus();
-    await page.keyboard.press("r");
-    await page.getByLabel("As attack").check();
+    if (rule === "page") {
+      await page.keyboard.press("Enter");
+      await page.getByText("200 most severe of 225").waitFor();
+    }
+    await page.getByRole("button", { name: "Resolve…" }).first().click();
+    await page.getByLabel("As expected").check();
+    await send(["unseen"], 226);
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
-    await page.getByText("Nothing needs a decision").waitFor();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    expect((await get("findings?status=open")).findings).toMatchObject([
+      { latest: { output_fields: { "proc.name": "unseen" } } },
+    ]);
   });
 
   test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
@@ -221,7 +231,7 @@ function measureParts(selectors: string[]) {
 /** Runs in the page. Repeats the requests that it has sent at its start, and returns the time until the last response. */
 async function repeatRequests(): Promise<number> {
   // Overview asks for new programs only after it is drawn.
-  const isLater = (url: string) => location.pathname === "/" && url.endsWith("/artifacts");
+  const isLater = (url: string) => location.pathname === "/" && url.includes("/artifacts");
   const urls = performance.getEntriesByType("resource").map(({ name }) => name);
   const start = performance.now();
   await Promise.all(

@@ -1,7 +1,8 @@
 //! The programs, files and addresses of an incident, and where else the history has them.
 
-use std::collections::BTreeMap;
-
+use rustc_hash::FxHashMap;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use tiercel_alert::Alert;
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Filter, Query};
@@ -19,13 +20,15 @@ const FIELDS: [&str; 6] = ["proc.exepath", "proc.script", "fd.name", "fs.path.wr
 const KIND_MAX: usize = 20;
 /// Longer values are left out: a condition has a limit.
 const VALUE_BYTES_MAX: usize = 512;
-const HOSTNAMES_MAX: usize = 3;
+const NAMES_MAX: usize = 3;
 
 /// What has appeared on its hosts this long before an incident is still new: its first steps may have been no warnings.
 const NEW_MS: u64 = 3_600_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub(super) enum Kind {
     Program,
     File,
     Address,
@@ -65,7 +68,12 @@ fn of_alert(alert: &Alert) -> impl Iterator<Item = (Kind, &str, bool)> {
     })
 }
 
-pub(super) async fn find(api: &Api, mut filter: Filter, report: &Report) -> Result<rest::Artifacts, ApiError> {
+pub(super) async fn find(
+    api: &Api,
+    mut filter: Filter,
+    report: &Report,
+    only: Option<Kind>,
+) -> Result<rest::Artifacts, ApiError> {
     let mut named: Vec<(Kind, String, bool)> = Vec::new();
     for (kind, value, is_written) in report.entries.iter().flat_map(|entry| of_alert(&entry.alert)) {
         let has_room = named.iter().filter(|(known, ..)| *known == kind).count() < KIND_MAX;
@@ -74,6 +82,7 @@ pub(super) async fn find(api: &Api, mut filter: Filter, report: &Report) -> Resu
             None => named.extend(has_room.then(|| (kind, value.to_owned(), is_written))),
         }
     }
+    named.retain(|(kind, ..)| only.is_none_or(|only| only == *kind));
     if named.is_empty() {
         return Ok(rest::Artifacts { complete: true, ..rest::Artifacts::default() });
     }
@@ -85,16 +94,18 @@ pub(super) async fn find(api: &Api, mut filter: Filter, report: &Report) -> Resu
     }
     let wanted = named.clone();
     let counted = search::run(api, Query { filter, ..Query::default() }, move |history, query| {
-        let numbers: BTreeMap<_, _> =
+        let numbers: FxHashMap<_, _> =
             wanted.iter().enumerate().map(|(number, (kind, value, _))| ((*kind, &**value), number)).collect();
-        history.occurrences(query, &FIELDS, &|field, value| numbers.get(&artifact(field, value)?).copied())
+        let fields = if only == Some(Kind::Program) { &FIELDS[..2] } else { &FIELDS };
+        history.occurrences(query, fields, &|field, value| numbers.get(&artifact(field, value)?).copied())
     });
     let (mut counted, complete) = counted.await?;
     let describe = |(number, ((kind, value, written), condition)): (usize, ((Kind, String, bool), String))| {
         let mut found = counted.remove(&number)?;
         let [first_at, _] = found.times?;
         found.hostnames.retain(|name| report.record.places.iter().all(|(hostname, _)| **hostname != **name));
-        let margin_ms = if found.hostnames.is_empty() { NEW_MS } else { 0 };
+        found.workloads.remove(&*report.record.name);
+        let margin_ms = if found.hostnames.is_empty() && found.workloads.is_empty() { NEW_MS } else { 0 };
         Some(rest::Artifact {
             kind: format!("{kind:?}").to_lowercase(),
             value,
@@ -104,7 +115,9 @@ pub(super) async fn find(api: &Api, mut filter: Filter, report: &Report) -> Resu
             first_seen: rfc3339(first_at),
             new: complete && first_at.plus_ms(margin_ms) >= report.record.first_at,
             other_hosts: found.hostnames.len(),
-            other_hostnames: found.hostnames.into_iter().take(HOSTNAMES_MAX).collect(),
+            other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
+            other_workloads: found.workloads.len(),
+            other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
         })
     };
     Ok(rest::Artifacts {

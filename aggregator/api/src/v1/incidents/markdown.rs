@@ -48,11 +48,12 @@ impl Markdown {
 
 fn artifact(it: &rest::Artifact) -> String {
     let since = if it.new { "first seen".to_owned() } else { format!("in alerts since {}", it.first_seen) };
-    let hosts = match it.other_hosts {
-        0 => "only here".to_owned(),
-        hosts => format!("other hosts: {hosts} ({})", text(&it.other_hostnames.join(", "))),
-    };
-    format!("- {}{} {}: {since}, {hosts}", if it.written { "written " } else { "" }, it.kind, text(&it.value))
+    let places =
+        [("hosts", it.other_hosts, &it.other_hostnames), ("workloads", it.other_workloads, &it.other_workload_names)];
+    let places = places.iter().filter(|(_, count, _)| *count > 0);
+    let places = places.map(|(kind, count, names)| format!("other {kind}: {count} ({})", text(&names.join(", "))));
+    let places = places.reduce(|left, right| left + ", " + &right).unwrap_or_else(|| "only here".to_owned());
+    format!("- {}{} {}: {since}, {places}", if it.written { "written " } else { "" }, it.kind, text(&it.value))
 }
 
 fn processes(processes: &[rest::Process]) -> Vec<String> {

@@ -74,16 +74,23 @@ pub(crate) async fn show(
     Ok(web::Json(report.details(&api, &principal).await?))
 }
 
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ArtifactsQuery {
+    /// Only artifacts of this kind. Programs take the least time.
+    kind: Option<artifacts::Kind>,
+}
+
 /// Says for each program, file and address of an incident whether it is new, and where else it occurs.
 pub(crate) async fn list_artifacts(
     api: web::Data<Api>,
     principal: Sender,
     id: web::Path<String>,
+    own: web::Query<ArtifactsQuery>,
     consistency: web::Query<Consistency>,
 ) -> Result<web::Json<rest::Artifacts>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(web::Json(artifacts::find(&api, principal.filter()?, &report).await?))
+    Ok(web::Json(artifacts::find(&api, principal.filter()?, &report, own.kind).await?))
 }
 
 /// Exports an incident as Markdown, for a ticket.
@@ -95,7 +102,7 @@ pub(crate) async fn export(
 ) -> Result<Markdown, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let artifacts = artifacts::find(&api, principal.filter()?, &report).await?;
+    let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
     Ok(Markdown::of(&report.details(&api, &principal).await?, &artifacts))
 }
 

@@ -1,6 +1,6 @@
 /** Alerts: findings or single alerts that match a condition, and one of them opened. */
 import { useState } from "preact/hooks";
-import { activityOf, field, notificationOf, outcomeOf, priorityClass, resourceOf } from "../../api/alerts";
+import { activityOf, field, knownField, notificationOf, outcomeOf, priorityClass, resourceOf } from "../../api/alerts";
 import { useData } from "../../api/data";
 import { type Pages, RECENT_ROWS, usePages } from "../../api/pages";
 import type { Alerts, Alert as AlertType, Finding, Findings, Histogram } from "../../api/types";
@@ -77,6 +77,14 @@ const rule: Column<Row> = {
   ),
   text: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
 };
+
+/** Findings of one resource can differ in nothing else that a row shows. */
+function placeOf({ finding, alert }: Row): string {
+  const { resource = "", hostnames: [host = "", other] = [] } = finding ?? {};
+  const login = knownField(alert, "user.loginname");
+  return visible(resource + (other || resource.includes(host) ? "" : ` on ${host}`) + (login && `, login ${login}`));
+}
+
 const FINDING_COLUMNS: Column<Row>[] = [
   {
     title: "Last seen",
@@ -88,10 +96,10 @@ const FINDING_COLUMNS: Column<Row>[] = [
   rule,
   {
     title: "Resource",
-    width: 150,
+    width: 190,
     class: "quiet only-wide",
-    cell: ({ finding }) => visible(finding?.resource ?? ""),
-    text: ({ finding }) => visible(finding?.resource ?? ""),
+    cell: placeOf,
+    text: placeOf,
   },
   activity,
   {
@@ -102,7 +110,7 @@ const FINDING_COLUMNS: Column<Row>[] = [
     cell: ({ finding }) => finding && finding.alerts > 1 && count(finding.alerts),
   },
   {
-    title: "Notification",
+    title: "Outcome",
     width: 104,
     class: "quiet only-wide",
     cell: ({ finding }) => finding && notificationOf(finding),

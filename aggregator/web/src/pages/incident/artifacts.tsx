@@ -1,5 +1,6 @@
 /** The programs, files and addresses of an incident: whether each is new, and where else it occurs. */
 import { useEffect, useRef } from "preact/hooks";
+import { query } from "../../api/client";
 import { type Data, useData } from "../../api/data";
 import type { Artifact, Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
 import { Loaded } from "../../components/states";
@@ -20,8 +21,8 @@ export const isRemarkable = (it: Artifact) =>
   it.new && !(it.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(it.value));
 
 /** Each request searches the whole history, so it is repeated only when the number of findings changes. */
-export function useArtifacts(id: string, findings: number | undefined): Data<ArtifactsType> {
-  const data = useData<ArtifactsType>(`/v1/incidents/${id}/artifacts`);
+export function useArtifacts(id: string, findings: number | undefined, kind?: string): Data<ArtifactsType> {
+  const data = useData<ArtifactsType>(query(`/v1/incidents/${id}/artifacts`, { kind }));
   const known = useRef(findings);
   useEffect(() => {
     if (known.current !== undefined && known.current !== findings) data.reload();
@@ -78,9 +79,14 @@ export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> 
 }
 
 function Line(artifact: Artifact) {
-  const { value, written, condition, first_seen, other_hosts, other_hostnames } = artifact;
-  const others =
-    other_hosts > other_hostnames.length ? plural(other_hosts, "other host") : visible(other_hostnames.join(", "));
+  const { value, written, condition, first_seen, other_hosts, other_hostnames, other_workloads, other_workload_names } =
+    artifact;
+  const list = (total: number, names: string[], kind: string) =>
+    total > names.length ? plural(total, `other ${kind}`) : visible(names.join(", "));
+  const others = [
+    other_hosts > 0 && `on ${list(other_hosts, other_hostnames, "host")}`,
+    other_workloads > 0 && `in ${list(other_workloads, other_workload_names, "workload")}`,
+  ].filter(Boolean);
   const since = artifact.new ? "in no earlier alert" : `since ${moment(first_seen)}`;
   return (
     <dd>
@@ -90,7 +96,7 @@ function Line(artifact: Artifact) {
       <span class="quiet">
         {written && "written, "}
         {isRemarkable(artifact) ? <b class="warn">first seen</b> : since},{" "}
-        {other_hosts > 0 ? `${artifact.new ? "later " : ""}also on ${others}` : "only here"}
+        {others.length > 0 ? `${artifact.new ? "later " : ""}also ${others.join(", ")}` : "only here"}
       </span>
     </dd>
   );

@@ -33,13 +33,14 @@ export function IncidentPage() {
 }
 
 /** A decision leaves the findings alone that were resolved by themselves. */
-function subjectOf({ incident, timeline }: IncidentDetails): Subject {
-  const further = timeline.filter(
-    ({ alert }) => incident.has_more_findings && !["Informational", "Debug"].includes(alert.priority),
-  );
-  const all = [...incident.findings, ...further.map(({ alert, status }) => ({ ...alert, status }))];
-  const findings = all.filter(({ status }) => status !== "resolved" || incident.status === "resolved");
-  return { name: incident.name, findings, incident: incident.id };
+function subjectOf({ incident }: IncidentDetails): Subject {
+  const findings = incident.findings.filter(({ status }) => status !== "resolved" || incident.status === "resolved");
+  return {
+    name: incident.name,
+    findings,
+    incident: incident.id,
+    largeIncidents: incident.has_more_findings ? [incident] : [],
+  };
 }
 
 function Report({ details, artifacts }: { details: IncidentDetails; artifacts: Data<ArtifactsType> }) {

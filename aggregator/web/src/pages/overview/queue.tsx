@@ -131,9 +131,8 @@ function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subje
   const findings = [...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values()];
   const [{ id = "", name = "" } = {}] = items;
   const all = items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name;
-  // Those of one place have the same findings.
-  const large = new Map(items.filter((it) => it.has_more_findings).map((it) => [it.findings[0]?.fingerprint, it.id]));
-  if (kind === "incident") return { name: all, findings, incident: id, largeIncidents: [...large.values()] };
+  const largeIncidents = items.filter((it) => it.has_more_findings).map((it) => ({ ...it, condition: param("q") }));
+  if (kind === "incident") return { name: all, findings, incident: id, largeIncidents };
   return {
     name: `${rule} ${items.length > 1 ? `in ${plural(items.length, "place")}` : `on ${name}`}`,
     findings,
@@ -301,8 +300,8 @@ function Items({ row }: { row: QueueRow }) {
 }
 
 function NewPrograms({ id, findings }: { id: string; findings: number }) {
-  const data = useArtifacts(id, findings);
-  const found = data.value?.artifacts.filter((it) => it.kind === "program" && isRemarkable(it)) ?? [];
+  const data = useArtifacts(id, findings, "program");
+  const found = data.value?.artifacts.filter(isRemarkable) ?? [];
   return found.length > 0 ? (
     <span class="warn">new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}</span>
   ) : null;

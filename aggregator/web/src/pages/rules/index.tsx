@@ -101,7 +101,9 @@ function RuleTable({
         <h1>
           {review.length > 0
             ? `${review.length} of ${plural(rows.length, "rule")} need review`
-            : plural(rows.length, "rule")}
+            : rows.length > 0
+              ? plural(rows.length, "rule")
+              : "Rules"}
         </h1>
         <span class="legend">
           <span class="true-positive">attack</span>
@@ -126,7 +128,9 @@ function RuleTable({
       {rows.length === 0 && (
         <Message title="No rules">
           <p>
-            {search ? "No rule has this name or tag." : "Agents send their rules shortly after they have connected."}
+            {search
+              ? "No rule has this name or tag."
+              : "Agents send their rules shortly after they have connected. Falco does not send its rules."}
           </p>
         </Message>
       )}
