@@ -271,8 +271,11 @@ async fn live(seed: u64) -> (Summary, Faults) {
     simulation.setup.archive.mode.set(receiver::Behaviour::Well);
     simulation.power_on().await;
     simulation.calm_down().await;
-    tiercel_interpose::set_wall_clock_ahead(LAST_GROUPS);
-    simulation.calm_down().await;
+    // If a finding leaves a reply to begin a thread, the others wait once more.
+    for ahead in [LAST_GROUPS, 2 * LAST_GROUPS] {
+        tiercel_interpose::set_wall_clock_ahead(ahead);
+        simulation.calm_down().await;
+    }
     (simulation.check(), faults)
 }
 

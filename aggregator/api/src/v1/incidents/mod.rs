@@ -77,6 +77,7 @@ pub(crate) async fn show(
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ArtifactsQuery {
     /// Only artifacts of this kind. Programs take the least time.
+    #[schemars(extend("enum" = ["program", "file", "address"]))]
     kind: Option<artifacts::Kind>,
 }
 
