@@ -87,7 +87,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     [
       `${web}, service php-fpm8.2`,
       /Began in php-fpm8.2 \(pid \d+\) as www-data, without a login/,
-      /xmrig first seen, only here.*:4444 .*also on .*, in shop\/checkout/s,
+      /xmrig first seen, only here.*:4444 .*also on .* and in shop\/checkout/s,
     ],
     [login, /as root, in a login of carol from 192.0.2.7/, /ld.so.preload written, first seen, only here/],
     [
@@ -107,6 +107,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   test("a click in the timeline marks the process, and one in the tree marks the finding", async () => {
     await open(`${web}, service php-fpm8.2`);
     expect((await page.locator(".tree").innerText()).match(/php-fpm8.2/g)).toHaveLength(4);
+    await page.setViewportSize(PHONE);
+    await page.locator(".tree").scrollIntoViewIfNeeded();
+    await takePicture(page, "day-tree-phone");
+    expect(await page.locator(".tree").evaluate((tree) => tree.scrollWidth - tree.clientWidth)).toBe(0);
+    await page.setViewportSize(DESKTOP);
     await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "SSH login key added" }).click();

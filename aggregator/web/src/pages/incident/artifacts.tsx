@@ -96,7 +96,7 @@ function Line(artifact: Artifact) {
       <span class="quiet">
         {written && "written, "}
         {isRemarkable(artifact) ? <b class="warn">first seen</b> : since},{" "}
-        {others.length > 0 ? `${artifact.new ? "later " : ""}also ${others.join(", ")}` : "only here"}
+        {others.length > 0 ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}` : "only here"}
       </span>
     </dd>
   );
