@@ -19,7 +19,7 @@ export interface Subject {
   /** ID of the incident that gets notes. */
   incident?: string;
   /** Incidents with more findings than are listed, and the condition with which the page shows them. */
-  largeIncidents?: { id: string; last_seen: string; condition?: string }[];
+  largeIncidents?: { id: string; last_seen: string; status?: string; condition?: string }[];
   /** From which a silence is derived. */
   latest?: Alert | null;
 }
@@ -36,10 +36,11 @@ const CHANGED_MAX = 1_000;
 const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(null);
 let isSending = false;
 
-/** Adds the findings that large incidents had when they were shown. Resolved ones can only be reopened. */
-async function fingerprintsOf({ findings, largeIncidents = [] }: Subject, status: string): Promise<string[]> {
+/** Adds the findings that large incidents had when they were shown. Resolved ones are added only if their incident is. */
+async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
+  let isComplete = true;
   const all = [...findings];
-  for (const { id, last_seen, condition = "" } of largeIncidents) {
+  for (const { id, last_seen, status, condition = "" } of largeIncidents) {
     const search = {
       condition: withTerm(condition, `incident = ${id}`),
       priority: "notice",
@@ -48,24 +49,27 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject, status
     };
     for (let cursor: string | null = ""; cursor !== null; ) {
       const page: Findings = await get(query("/v1/findings", { ...search, cursor }));
-      all.push(...page.findings.filter((it) => it.status !== "resolved" || status === "open"));
+      all.push(...page.findings.filter((it) => it.status !== "resolved" || status === "resolved"));
+      isComplete &&= page.complete;
       cursor = page.next_cursor;
     }
   }
-  return [...new Set(all.map(({ fingerprint }) => fingerprint))];
+  return { all: [...new Set(all.map(({ fingerprint }) => fingerprint))], isComplete };
 }
 
 export async function setStatus(subject: Subject, status: string, more: Record<string, string> = {}) {
-  const all = await fingerprintsOf(subject, status).catch((error) => {
+  const found = await fingerprintsOf(subject).catch((error) => {
     changeError.value = `Failed to list the findings: ${reasonOf(error)}`;
   });
-  if (!all) return false;
+  if (!found) return false;
+  const { all, isComplete } = found;
   const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
     // An acknowledgement lasts as long as the finding.
     const body = { fingerprints: all.slice(start, start + CHANGED_MAX), status, idle_timeout: "30days", ...more };
     if (!(await change(what, "POST", "/v1/findings/status", body))) return false;
   }
+  if (!isComplete) changeError.value = "Some findings may be unchanged: a part of the history was not searched.";
   return true;
 }
 

@@ -194,6 +194,24 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     ]);
   });
 
+  test("another resolution of a large incident reaches all its findings, and says if the search was partial", async () => {
+    const get = async (path: string) => (await page.request.get(`/api/v1/${path}?rule=page&limit=1000`)).json();
+    const [{ id }] = (await get("incidents")).incidents;
+    ctl("incidents", "resolve", id, "--classification=benign");
+    await page.route(
+      /\/v1\/findings\?/,
+      async (route) => route.fulfill({ json: { ...(await (await route.fetch()).json()), complete: false } }),
+      { times: 1 },
+    );
+    await page.goto(`/incidents/${id}`);
+    await page.getByRole("button", { name: "Resolve…" }).click();
+    await page.getByLabel("As attack").check();
+    await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await page.getByText("Some findings may be unchanged").waitFor();
+    expect((await get("findings")).findings).toMatchObject(Array(226).fill({ classification: "true_positive" }));
+  });
+
   test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
     await page.goto("/alerts?by=alert&q=198.51.100.7+curl");
     await page.getByText("Last 24 h").first().click();
