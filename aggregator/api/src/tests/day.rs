@@ -331,11 +331,16 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
 
 #[actix_web::test]
 async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
+    check_other_workload("k8s.ns.name", "k8s.pod.name").await;
+    check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
+}
+
+async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     let alert = |(rule, pod, file, ago_ms): (&str, &str, &str, u64)| {
         let alert = json!({
             "rule": rule, "priority": "Warning", "hostname": "node-1", "source": "syscall", "output": rule,
             "time": rfc3339(UnixMillis(NOW.0 - ago_ms)),
-            "output_fields": {"k8s.ns.name": "shop", "k8s.pod.name": pod, "fd.name": file, "fs.path.written": file},
+            "output_fields": {namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file},
         });
         DayAlert { alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(), is_from_falco: true, attack: None }
     };

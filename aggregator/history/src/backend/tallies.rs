@@ -20,8 +20,8 @@ const COUNTED_MAX: usize = 200_000;
 /// Limit for the hosts and for the workloads in [`Occurrences`].
 const PLACES_MAX: usize = 10_000;
 
-/// The fields that say where something has occurred.
-const PLACE: [&str; 3] = ["hostname", "k8s.ns.name", "k8s.pod.name"];
+/// The fields that say where something has occurred: the host, and those of [`tiercel_alert::Alert::pod`].
+const PLACE: [&str; 5] = ["hostname", "k8s.ns.name", "k8smeta.ns.name", "k8s.pod.name", "k8smeta.pod.name"];
 
 #[derive(Debug, Clone)]
 pub struct FindingCounts {
@@ -155,7 +155,7 @@ pub(super) fn occurrences(
     let stopped = backend.count(query, &[fields, &PLACE].concat(), None, &mut |part, rows| {
         let places = PLACE.map(|name| part.column(name));
         // By thing and place: most rows differ in nothing else.
-        let mut counted: FxHashMap<(usize, [u32; 3]), (u64, [Cursor; 2])> = FxHashMap::default();
+        let mut counted: FxHashMap<(usize, [u32; PLACE.len()]), (u64, [Cursor; 2])> = FxHashMap::default();
         let mut earlier_fields: Vec<(Vec<Option<usize>>, Vec<u32>)> = Vec::new();
         for field in fields {
             let Column { values, numbers } = part.column(field);
@@ -180,10 +180,14 @@ pub(super) fn occurrences(
             earlier_fields.push((things, numbers));
         }
         for ((thing, place), (alerts, ends)) in counted {
-            let [hostname, namespace, pod] = std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
+            let [hostname, namespace, meta_namespace, pod, meta_pod] =
+                std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
             let occurrences = found.entry(thing).or_default();
             occurrences.add(alerts, ends, hostname);
-            if occurrences.workloads.len() < PLACES_MAX && [namespace, pod].iter().all(|it| !["", "<NA>"].contains(it))
+            let known = [[namespace, meta_namespace], [pod, meta_pod]]
+                .map(|names| names.into_iter().find(|it| !["", "<NA>"].contains(it)));
+            if let [Some(namespace), Some(pod)] = known
+                && occurrences.workloads.len() < PLACES_MAX
             {
                 occurrences.workloads.insert(Scope::of_pod(namespace, pod));
             }
